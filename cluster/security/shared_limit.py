@@ -7,8 +7,6 @@ one that has filled the limit gets none of it, and no other takes all of it in s
 For example, with a limit of 800 streams, the reserve has 100. If Eve holds 800, Anna can open 50, and Ben then 25.
 """
 
-from collections import Counter
-
 RESERVE_DIVISOR = 8
 """The reserve is an eighth of the limit."""
 
@@ -20,13 +18,13 @@ class SharedLimit:
         self.limit = limit
         self.total = 0
         """What all principals hold, including the used part of the reserve."""
-        self._held = Counter[str]()
-        self._held_in_reserve = Counter[str]()
+        self._held: dict[str, int] = {}
+        self._held_in_reserve: dict[str, int] = {}
         self._reserve_used = 0
 
     def has_room(self, principal: str, size: int = 1) -> bool:
         """Return whether a principal may take `size` more."""
-        return self._fits_limit(size) or self._fits_reserve(principal, size)
+        return self.total - self._reserve_used + size <= self.limit or self._fits_reserve(principal, size)
 
     def add(self, principal: str, size: int = 1) -> None:
         """Count `size` more for a principal, even if there is no room.
@@ -35,30 +33,23 @@ class SharedLimit:
         """
         if not size:
             return
-        if not self._fits_limit(size) and self._fits_reserve(principal, size):
-            self._held_in_reserve[principal] += size
+        if self.total - self._reserve_used + size > self.limit and self._fits_reserve(principal, size):
+            self._held_in_reserve[principal] = self._held_in_reserve.get(principal, 0) + size
             self._reserve_used += size
-        self._held[principal] += size
+        self._held[principal] = self._held.get(principal, 0) + size
         self.total += size
 
     def release(self, principal: str, size: int = 1) -> None:
         """Count `size` less for a principal. Its part of the reserve is released first."""
-        assert 0 <= size <= self._held[principal], (principal, size)
-        from_reserve = min(size, self._held_in_reserve[principal])
-        _subtract(self._held_in_reserve, principal, from_reserve)
-        self._reserve_used -= from_reserve
-        _subtract(self._held, principal, size)
+        left = self._held.pop(principal, 0) - size
+        assert min(size, left) >= 0, (principal, size)
+        if left:
+            self._held[principal] = left
         self.total -= size
-
-    def _fits_limit(self, size: int) -> bool:
-        return self.total - self._reserve_used + size <= self.limit
+        if in_reserve := self._held_in_reserve.pop(principal, 0):
+            self._reserve_used -= min(size, in_reserve)
+            if in_reserve > size:
+                self._held_in_reserve[principal] = in_reserve - size
 
     def _fits_reserve(self, principal: str, size: int) -> bool:
-        return self._held[principal] + size <= self.limit // RESERVE_DIVISOR - self._reserve_used
-
-
-def _subtract(sizes: Counter[str], principal: str, size: int) -> None:
-    if size:
-        sizes[principal] -= size
-        if not sizes[principal]:
-            del sizes[principal]
+        return self._held.get(principal, 0) + size <= self.limit // RESERVE_DIVISOR - self._reserve_used

@@ -18,6 +18,7 @@ from tests.support.timeouts import LIMIT_S
 LIMITS = QueueLimits.of(1000, divide_memory(None, 512 << 20, ()).grpc_queue)
 SERVERS = {"burst": partial(burst_server, LIMITS, GrpcQueueCounters()), "aio": partial(aio_server, 1000)}
 BOTH_SERVERS = pytest.mark.parametrize("new_server", SERVERS.values(), ids=SERVERS.keys())
+SERVICE = "test"
 OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
 
 
@@ -40,7 +41,7 @@ def unary(handler: Callable[..., Any]) -> Any:
 @asynccontextmanager
 async def running_server(new_server: ServerFactory, methods: Mapping[str, Any]) -> AsyncIterator[RunningServer]:
     running = RunningServer(new_server(options=OPTIONS))
-    running.server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("test", dict(methods))])
+    running.server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(SERVICE, dict(methods))])
     await running.server.start()
     try:
         yield running

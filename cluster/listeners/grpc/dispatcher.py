@@ -9,7 +9,7 @@ at any step when its client leaves or its deadline passes.
 """
 
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack, nullcontext
+from contextlib import AsyncExitStack
 from typing import Any, Protocol
 
 from google.protobuf.message import Message
@@ -71,9 +71,12 @@ class Dispatcher:
             # 4. Limits, 5. quota, 6. authorization, 7. handler and 8. metrics follow below. The queue counts neither a
             # long poll nor a response that its client does not read, so these count like streams.
             self.streams.check_unread_responses(caller.principal)
-            call = Call(caller, context)
-            with self._open_slot(caller) if method.queue is Queue.LONG_POLL else nullcontext():
+            call, slot = Call(caller, context), self._open_slot(caller) if method.queue is Queue.LONG_POLL else None
+            try:
                 response = await self.answer_request(method, caller, request, lambda allowed: handler(allowed, call))
+            finally:
+                if slot is not None:
+                    slot.close()
             self.streams.count_response(caller.principal, response.ByteSize())
         except OttlaError as error:
             # 9. Translation of errors, to a gRPC status with details.

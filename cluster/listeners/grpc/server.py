@@ -13,12 +13,12 @@ from ottla.cluster.listeners.grpc.handlers.admin.service import GrpcAdmin
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
-from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, Admission, QueueLimits
+from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, QueueLimits, new_queues
 from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AnonymousLogins, SecureLogins, UnknownMethods
 from ottla.cluster.listeners.grpc.registration import health_handler, reflection_handler, rpc_handlers
 from ottla.cluster.listeners.grpc.table import LARGE, SERVICES
 from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
-from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
+from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer, pending_options
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_proxy import UNRESPONSIVE_CLIENT_MS, GrpcProxy
 from ottla.cluster.peers.ports import bind_grpc
@@ -78,23 +78,15 @@ def burst_server(limits: QueueLimits, counters: GrpcQueueCounters, options: Opti
         ("grpc.http2.lookahead_bytes", limits.window_bytes),
         ("grpc.http2.max_frame_size", limits.window_bytes),
     ]
-    options = [*options, *flow_control, *_pending_options(limits.max_pending_calls, limits.max_pending_calls)]
-    return cast("grpc.aio.Server", BurstServer(options, Admission(limits, counters).new_ticket))
+    server = BurstServer([*options, *flow_control], new_queues(limits, counters), limits.max_pending_calls)
+    return cast("grpc.aio.Server", server)
 
 
 def aio_server(max_calls: int, options: Options) -> grpc.aio.Server:
     """Return a listener's server if the burst server cannot be used. Its calls wait in gRPC's core."""
     # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
     flow_control = ("grpc.http2.lookahead_bytes", MAX_WINDOW_BYTES)
-    return grpc.aio.server(options=[*options, flow_control, *_pending_options(max_calls, 2 * max_calls)])
-
-
-def _pending_options(soft_limit: int, hard_limit: int) -> Options:
-    """Limit the calls that wait to be accepted. Between the limits gRPC cancels some at random, and above them all."""
-    return [
-        ("grpc.server.max_pending_requests", soft_limit),
-        ("grpc.server.max_pending_requests_hard_limit", hard_limit),
-    ]
+    return grpc.aio.server(options=[*options, flow_control, *pending_options(max_calls, 2 * max_calls)])
 
 
 async def choose_server(config: NodeConfig, counters: GrpcQueueCounters) -> ServerFactory:

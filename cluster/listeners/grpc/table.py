@@ -65,7 +65,7 @@ class NoGuard(enum.Enum):
     PER_MESSAGE = enum.auto()
     """The handler checks each message, because a right may end while a stream is open."""
     BY_SERVICE = enum.auto()
-    """The service leaves out denied items, once for all listeners."""
+    """The service checks the rights, or leaves out denied items, once for all listeners."""
     UNCHECKED = enum.auto()
     """The method needs no rights."""
 
@@ -106,9 +106,7 @@ class Method:
 
 _ROWS = (
     # MessagingService
-    Method(
-        "Publish", guards.one_topic, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True, max_bytes=LARGE
-    ),
+    Method("Publish", BY_SERVICE, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True, max_bytes=LARGE),
     Method(
         "PublishAtomic",
         guards.all_topics,

@@ -14,6 +14,7 @@ from ottla.cluster.listeners.grpc.limits.call_queue import (
     RUNNING_S,
     STALLED_S,
     CallQueue,
+    Decisions,
     RefusalReason,
 )
 from ottla.cluster.settings.memory_shares import divide_memory
@@ -25,7 +26,21 @@ READS = BUDGET_BYTES // MAX_RESERVED_BYTES
 READS_OF_ONE_CLIENT = 24
 
 
-def add_call(queue: CallQueue[Call], call: Call, now_s: float = 0, max_wait_s: float = math.inf) -> bool:
+class Queue(CallQueue[Call]):
+    """Reports the calls that were admitted on arrival with its next decisions."""
+
+    on_arrival = ()
+
+    def add_call(self, call, client_name, connection_name, now_s):
+        if super().add_call(call, client_name, connection_name, now_s):
+            self.on_arrival += (call,)
+
+    def admit_calls(self, now_s):
+        admitted, too_slow = super().admit_calls(now_s)
+        return Decisions([*vars(self).pop("on_arrival", ()), *admitted], too_slow)
+
+
+def add_call(queue: Queue, call: Call, now_s: float = 0, max_wait_s: float = math.inf) -> bool:
     if queue.find_refusal(call[0].partition("@")[0], max_wait_s) is not None:
         assert queue.may_refuse
         return False
@@ -33,12 +48,12 @@ def add_call(queue: CallQueue[Call], call: Call, now_s: float = 0, max_wait_s: f
     return True
 
 
-def add_calls(queue: CallQueue[Call], client: str, count: int) -> int:
+def add_calls(queue: Queue, client: str, count: int) -> int:
     return sum(add_call(queue, (client, number)) for number in range(count))
 
 
 def test_a_flood_leaves_room_for_the_next_client() -> None:
-    queue = CallQueue[Call](1000, 100, BUDGET_BYTES)
+    queue = Queue(1000, 100, BUDGET_BYTES)
     add_calls(queue, "flood", 500)
     assert queue.admit_calls(0).admitted == [("flood", number) for number in range(READS_OF_ONE_CLIENT)]
     add_calls(queue, "other", 1)
@@ -46,10 +61,13 @@ def test_a_flood_leaves_room_for_the_next_client() -> None:
 
 
 def test_clients_take_turns() -> None:
-    queue = CallQueue[Call](10_000, 100, BUDGET_BYTES)
+    queue = Queue(10_000, 100, BUDGET_BYTES)
     clients = [str(number) for number in range(2 * READS)]
     for client in clients:
         add_calls(queue, client, 1000 if client == "0" else 5)
+    for call in queue.admit_calls(0).admitted:
+        queue.remove_call(call)
+        add_call(queue, (call[0], -1 - call[1]))
     served = Counter[str]()
     for _ in range(6):
         admitted = queue.admit_calls(0).admitted
@@ -60,7 +78,7 @@ def test_clients_take_turns() -> None:
 
 
 def test_a_full_queue_refuses_only_the_clients_that_have_filled_it() -> None:
-    queue = CallQueue[Call](100, 100, BUDGET_BYTES)
+    queue = Queue(100, 100, BUDGET_BYTES)
     assert add_calls(queue, "flood", 500) == 100
     assert add_calls(queue, "second flood", 500) == 13
     assert queue.find_refusal("flood", math.inf) is RefusalReason.FULL
@@ -70,7 +88,7 @@ def test_a_full_queue_refuses_only_the_clients_that_have_filled_it() -> None:
 
 def test_small_requests_make_room_at_once_and_large_ones_when_they_are_answered() -> None:
     for size, running in ((1000, 100), (MAX_RESERVED_BYTES, READS_OF_ONE_CLIENT), (30 << 20, READS_OF_ONE_CLIENT)):
-        queue, count = CallQueue[Call](1000, 100, BUDGET_BYTES), 0
+        queue, count = Queue(1000, 100, BUDGET_BYTES), 0
         add_calls(queue, "client", 100)
         while admitted := queue.admit_calls(0).admitted:
             count += len(admitted)
@@ -80,9 +98,9 @@ def test_small_requests_make_room_at_once_and_large_ones_when_they_are_answered(
 
 
 def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
-    queue = CallQueue[Call](1000, 100, BUDGET_BYTES)
+    queue = Queue(1000, 100, BUDGET_BYTES)
     for number in range(READS + 1):
-        add_calls(queue, str(number), 1)
+        add_call(queue, (str(number), 0), 5)
     for call in queue.admit_calls(5).admitted:
         queue.note_request(call, MAX_RESERVED_BYTES, 5, math.inf)
     assert (queue.admit_calls(5.5).admitted, queue.next_expiry_s) == ([], 5 + RUNNING_S)
@@ -90,7 +108,7 @@ def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
 
 
 def test_slow_requests_that_fit_into_the_memory_are_not_refused_and_block_no_call_of_their_connection() -> None:
-    queue = CallQueue[Call](1000, 100, BUDGET_BYTES)
+    queue = Queue(1000, 100, BUDGET_BYTES)
     add_calls(queue, "proxy", 100)
     decisions = [queue.admit_calls(2 * step * READING_S) for step in range(5)]
     assert [number for admitted, _ in decisions for _, number in admitted] == list(range(100))
@@ -100,7 +118,7 @@ def test_slow_requests_that_fit_into_the_memory_are_not_refused_and_block_no_cal
 
 
 def test_without_memory_stalled_requests_are_refused_first_and_then_the_newest_slow_ones() -> None:
-    queue, refused = CallQueue[Call](1000, 3, BUDGET_BYTES), []
+    queue, refused = Queue(1000, 3, MAX_RESERVED_BYTES), []
     for number, now_s in enumerate([0, 1, *(STALLED_S + second for second in range(1, 6))]):
         add_call(queue, ("proxy", number), now_s)
         admitted, too_slow = queue.admit_calls(now_s)
@@ -110,7 +128,7 @@ def test_without_memory_stalled_requests_are_refused_first_and_then_the_newest_s
 
 
 def test_a_slow_connection_does_not_get_the_calls_of_another_one_refused() -> None:
-    queue = CallQueue[Call](1000, READS, BUDGET_BYTES)
+    queue = Queue(1000, READS, BUDGET_BYTES)
     add_calls(queue, "anna@slow", 200)
     decisions = [queue.admit_calls(second) for second in range(3)]
     add_calls(queue, "anna@other", 1)
@@ -120,7 +138,7 @@ def test_a_slow_connection_does_not_get_the_calls_of_another_one_refused() -> No
 
 
 def test_slow_requests_are_bounded_and_the_oldest_ones_go_on_until_they_have_stalled() -> None:
-    queue, reading = CallQueue[Call](1000, READS, BUDGET_BYTES), set[Call]()
+    queue, reading = Queue(1000, READS, BUDGET_BYTES), set[Call]()
 
     def admit_calls(now_s: float) -> list[Call]:
         admitted, too_slow = queue.admit_calls(now_s)
@@ -141,7 +159,7 @@ def test_slow_requests_are_bounded_and_the_oldest_ones_go_on_until_they_have_sta
 @pytest.mark.parametrize(("per_s", "timeout_s"), [(400, 2), (400, 0.5), (3000, 0.2), (3000, 2)])
 def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeout_s: float, clients: int) -> None:
     """The node answers one call in each step, and gets four."""
-    queue, max_wait_s = CallQueue[Call](40_000, 100, BUDGET_BYTES), timeout_s / 4
+    queue, max_wait_s = Queue(40_000, 100, BUDGET_BYTES), timeout_s / 4
     waiting: dict[Call, float] = {}
     running: deque[tuple[Call, float]] = deque()
     outcomes = Counter[str]()
@@ -169,7 +187,7 @@ def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeo
 
 @given(st.lists(st.tuples(st.sampled_from(["add", "add", "read", "remove", "wait"]), st.integers(0, 99))))
 def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple[str, int]]) -> None:
-    queue, now_s = CallQueue[Call](8, 3, BUDGET_BYTES), 0.0
+    queue, now_s = Queue(8, 3, BUDGET_BYTES), 0.0
     states: dict[Call, str] = {}
 
     def admit_calls() -> None:
@@ -199,7 +217,7 @@ def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple
         queue.remove_call(call)
         del states[call]
         admit_calls()
-    assert vars(queue) | {"_answers": None} == vars(CallQueue[Call](8, 3, BUDGET_BYTES)) | {"_answers": None}
+    assert vars(queue) | {"_answers": None} == vars(Queue(8, 3, BUDGET_BYTES)) | {"_answers": None}
 
 
 @given(st.integers(10, 1_000_000), st.integers(64 << 20, 1 << 40))

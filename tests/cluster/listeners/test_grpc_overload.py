@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -17,6 +18,7 @@ from ottla.cluster.listeners.grpc.caller import set_caller
 from ottla.cluster.listeners.grpc.limits import call_queue
 from ottla.cluster.listeners.grpc.server import burst_server
 from ottla.cluster.listeners.grpc.table import Queue, queue_of
+from ottla.cluster.listeners.grpc.transport import burst_server as transport
 from ottla.cluster.security.caller import Caller
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
 from tests.support.grpc_servers import LIMITS, RunningServer, running_server, unary
@@ -114,6 +116,37 @@ async def test_a_flood_refuses_neither_other_connections_nor_health_checks_and_a
         await until(lambda: sum(call.done() for call in calls) == 10)
         assert await node.method("Publish")(b"") == b"ok"
         assert [await channel.unary_unary(f"/test/{name}")(b"") for name in ("Check", "Acknowledge")] == [b"ok"] * 2
+
+
+async def test_refusals_have_a_budget_and_the_core_cancels_the_rest_of_a_flood_but_nothing_else(monkeypatch) -> None:
+    for name, value in {"MIN_ACCEPTS": 20, "MAX_ACCEPTS": 20, "MAX_CALLS_IN_CORE": 29, "REFUSALS_PER_TICK": 0}.items():
+        monkeypatch.setattr(transport, name, value)
+    monkeypatch.setattr("tests.support.grpc_servers.SERVICE", "ottla.v1.MessagingService")
+    async with busy_node(5) as node:
+        channel = node.running.connect()
+        publish = channel.unary_unary(transport.PUBLISH)
+        calls = [publish(b"flood") for _ in range(5)]
+        await until(lambda: node.requests == 5)
+        assert [await publish(b"flood").code() for _ in range(20)] == [Code.UNAVAILABLE] * 20
+        calls += [publish(b"flood") for _ in range(100)]
+        # The core takes one call more than its limit.
+        await until(lambda: sum(call.done() for call in calls) >= 70)
+        assert node.counters.refused.total() == 20
+        for name in ("Check", "Acknowledge"):
+            assert await channel.unary_unary(f"/ottla.v1.MessagingService/{name}")(b"") == b"ok"
+        node.free.set()
+        monkeypatch.setattr(transport, "REFUSALS_PER_TICK", 1)
+        codes = Counter([await call.code() for call in calls])
+        assert (codes[Code.CANCELLED], codes[Code.OK] + codes[Code.UNAVAILABLE]) == (70, 35)
+        assert await publish(b"later") == b"ok"
+
+
+async def test_a_node_that_refuses_nothing_takes_calls_without_a_budget(monkeypatch) -> None:
+    monkeypatch.setattr(transport, "REFUSALS_PER_TICK", 0)
+    async with busy_node(1000) as node:
+        publish = node.method("Publish")
+        for _ in range(4):
+            assert set(await asyncio.gather(*(publish(b"") for _ in range(400)))) == {b"ok"}
 
 
 async def test_a_principal_has_one_share_whatever_its_connections() -> None:

@@ -16,14 +16,15 @@ def test_each_method_has_a_row_and_a_handler_for_its_messages() -> None:
     assert {method.name for service in SERVICES.values() for method in service.methods} == set(METHODS) == set(handlers)
     for name, row in METHODS.items():
         types = [*get_type_hints(handlers[name]).values()]
-        messages = get_args(types[-2]) if row.descriptor.server_streaming else (types[0], types[-1])
+        response = (get_args(types[-1]) or types)[-1]  # a handler may return the coroutine of another function
+        messages = get_args(types[-2]) if row.descriptor.server_streaming else (types[0], response)
         assert messages == (row.request_type, GetMessageClass(row.descriptor.output_type)), name
 
 
 def test_only_these_methods_have_no_guard() -> None:
     assert {name for name, row in METHODS.items() if isinstance(row.guard, NoGuard)} == {
         *("Produce", "StreamProduce", "Fetch", "StreamFetch", "ListOffsets", "DeleteRecords"),
-        *("StreamPublish", "Read", "Consume", "WatchMember", "ListTransactions", "DescribeCluster"),
+        *("Publish", "StreamPublish", "Read", "Consume", "WatchMember", "ListTransactions", "DescribeCluster"),
     }
 
 

@@ -51,7 +51,7 @@ class Core:
         """Run a stream for each handler. Fails if a response stays in the buffer while other tasks run."""
 
         async def run() -> None:
-            self.server = BurstServer([], lambda _method: None)
+            self.server = BurstServer([], {}, 1000)
             self.server.state = burst_server._State.SERVING
             streams = asyncio.gather(*(handler(self._new_call()) for handler in handlers))
             while not streams.done():
@@ -65,9 +65,9 @@ class Core:
         simulate(run())
 
     def _new_call(self) -> object:
-        call = burst_server._Call(self.server, SimpleNamespace(call=self))
-        call._handler = SimpleNamespace(request_deserializer=None, response_serializer=None)
-        return call
+        handler = SimpleNamespace(request_deserializer=None, response_serializer=None)
+        method = burst_server._Method("Stream", handler, None, queue=None, is_long_poll=False)
+        return burst_server._Call(self.server, SimpleNamespace(call=self), None, method)
 
     def _step_thread(self) -> None:
         self.thread_polls = self.thread_polls or self.server._loop_polls.acquire(blocking=False)

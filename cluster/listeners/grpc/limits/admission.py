@@ -5,18 +5,16 @@ A call joins its queue when it first reads. That is after its login, so the queu
 
 import asyncio
 import math
-from collections.abc import Callable
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 import grpc
 from grpc_status.rpc_status import to_status
 
 from ottla.cluster.counters import GrpcQueueCounters
-from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.listeners.grpc.caller import Context, client_of
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers, Due
 from ottla.cluster.listeners.grpc.errors import status_of
 from ottla.cluster.listeners.grpc.limits.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
-from ottla.cluster.listeners.grpc.table import Queue, queue_of
+from ottla.cluster.listeners.grpc.table import Queue
 from ottla.cluster.settings.memory_shares import QueueShares
 from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
 
@@ -68,7 +66,7 @@ class QueueLimits(NamedTuple):
     window_bytes: int
     """HTTP/2's initial window: gRPC buffers this much of each call before the node reads it."""
     max_pending_calls: int
-    """The calls that wait in gRPC's core, during a burst or while the event loop is blocked. It cancels others."""
+    """The calls that have arrived and are in no queue yet, during a burst or while the event loop is blocked."""
     max_slow_requests: int
     budget_bytes: int
     """For the admitted calls. Their copies take a few times as much."""
@@ -86,123 +84,98 @@ class QueueLimits(NamedTuple):
         )
 
 
-class Admission:
-    """The two queues of one listener."""
+class QueuedCall(Protocol):
+    """A call as its queue sees it."""
 
-    def __init__(self, limits: QueueLimits, counters: GrpcQueueCounters) -> None:
-        self._records = _TimedQueue("records", limits, counters)
-        self._control = _TimedQueue("control", limits, counters)
+    def begin_reading(self) -> None:
+        """Read the request, and report it with `TimedQueue.note_request`."""
 
-    def new_ticket(self, method: str) -> "Ticket | None":
-        """Return the ticket for a call of a method, such as "Publish"; None if the call does not wait."""
-        if (queue := queue_of(method)) is Queue.NONE:
-            return None
-        return Ticket(self._control if queue is Queue.CONTROL else self._records, queue is Queue.LONG_POLL)
+    def refuse(self, status: RefusalStatus) -> None:
+        """End the call, which has left the queue."""
+
+    def on_timeout(self) -> None:
+        """Call `TimedQueue.give_up`."""
 
 
-class _TimedQueue:
-    """Gives a CallQueue its time, and wakes the calls that it admits."""
+class TimedQueue:
+    """Gives a CallQueue its time, and tells the calls what it decides."""
 
     def __init__(self, name: str, limits: QueueLimits, counters: GrpcQueueCounters) -> None:
-        self.calls = CallQueue[Ticket](limits.max_calls, limits.max_slow_requests, limits.budget_bytes)
-        self.loop = asyncio.get_running_loop()
-        self.deadlines = CoarseTimers(REFUSALS_PER_TICK)
+        self.calls = CallQueue[QueuedCall](limits.max_calls, limits.max_slow_requests, limits.budget_bytes)
+        self._loop = asyncio.get_running_loop()
+        self._deadlines = CoarseTimers(REFUSALS_PER_TICK)
+        self._timed: dict[QueuedCall, Due] = {}
         self._name = name
         self._counters = counters
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s = math.inf
         counters.refused.update({(name, reason): 0 for reason in RefusalReason})
 
-    def admit_calls(self) -> None:
-        admitted, too_slow = self.calls.admit_calls(self.loop.time())
-        for ticket in admitted:
-            ticket.wake_call(None)
-        for ticket in too_slow:
-            ticket.wake_call(RefusalReason.SLOW_REQUEST)
+    def refuse_without_room(self, call: QueuedCall, client: str, left_s: float) -> bool:
+        """Refuse a call with this much time left if it may not wait, and return whether it was refused."""
+        if reason := self.calls.find_refusal(client, _max_wait_s(left_s)):
+            self._refuse(call, reason)
+        return reason is not None
+
+    def join(self, call: QueuedCall, client: str, connection: str, left_s: float) -> None:
+        """Let a call read its request, now or when it is its turn, or refuse it."""
+        calls, now_s = self.calls, self._loop.time()
+        if calls.may_refuse and self.refuse_without_room(call, client, left_s):
+            return
+        if calls.add_call(call, client, connection, now_s):
+            call.begin_reading()
+            return
+        if (max_wait_s := _max_wait_s(left_s)) <= MAX_TIMER_S:
+            self._timed[call] = self._deadlines.add(call, now_s, max_wait_s)
+        self._admit_calls()
+
+    def note_request(self, call: QueuedCall, size: int, left_s: float) -> None:
+        """Record that the request of an admitted call has arrived."""
+        now_s = self._loop.time()
+        self.calls.note_request(call, size, now_s, now_s + left_s)
+        if self.calls.turns:
+            self._admit_calls()
+
+    def leave(self, call: QueuedCall) -> None:
+        """Make room for other calls. Does nothing for a call that is not in the queue."""
+        self.calls.remove_call(call)
+        if due := self._timed.pop(call, None):
+            due.pop(call, None)
+        if self.calls.turns:
+            self._admit_calls()
+
+    def give_up(self, call: QueuedCall) -> None:
+        """Refuse a call that has waited for too long."""
+        self.leave(call)
+        self._refuse(call, RefusalReason.DEADLINE)
+
+    def _admit_calls(self) -> None:
+        admitted, too_slow = self.calls.admit_calls(self._loop.time())
+        for call in admitted:
+            if due := self._timed.pop(call, None):
+                del due[call]
+            call.begin_reading()
+        for call in too_slow:
+            self._refuse(call, RefusalReason.SLOW_REQUEST)
         expiry_s = self.calls.next_expiry_s
         if expiry_s is not None and expiry_s < self._timer_s:
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer, self._timer_s = self.loop.call_at(expiry_s, self._on_expiry), expiry_s
+            self._timer, self._timer_s = self._loop.call_at(expiry_s, self._on_expiry), expiry_s
 
     def _on_expiry(self) -> None:
         self._timer, self._timer_s = None, math.inf
-        self.admit_calls()
+        self._admit_calls()
 
-    def count_refusal(self, reason: RefusalReason) -> RefusalStatus:
+    def _refuse(self, call: QueuedCall, reason: RefusalReason) -> None:
         self._counters.refused[self._name, reason] += 1
-        return STATUSES[reason]
+        call.refuse(STATUSES[reason])
 
 
-class Ticket:
-    """One call's place in its queue."""
-
-    __slots__ = ("_is_long_poll", "_queue", "_refusal", "_waiter")
-
-    def __init__(self, queue: _TimedQueue, is_long_poll: bool) -> None:
-        self._queue = queue
-        self._is_long_poll = is_long_poll
-        self._waiter: asyncio.Future[bytes | None] | None = None
-        """What the call waits for: its turn, and then its request. None unless it has joined the queue."""
-        self._refusal: RefusalReason | None = None
-
-    def check_room(self, context: Context) -> RefusalStatus | None:
-        """Return the status with which the call must end now; None if it may wait."""
-        calls = self._queue.calls
-        if calls.may_refuse and (reason := calls.find_refusal(client_of(context), _max_wait_s(_left_s(context)))):
-            return self._queue.count_refusal(reason)
-        return None
-
-    async def read_in_turn(self, context: Context, receive: Callable[[], asyncio.Future[bytes | None]]) -> bytes | None:
-        """Return the call's request when it is its turn, or abort the call."""
-        if refusal := self.check_room(context):
-            await context.abort(*refusal)
-        queue, left_s = self._queue, _left_s(context)
-        now_s, max_wait_s = queue.loop.time(), _max_wait_s(left_s)
-        turn = self._waiter = queue.loop.create_future()
-        queue.calls.add_call(self, client_of(context), context.peer(), now_s)
-        queue.admit_calls()
-        timer = {} if turn.done() or max_wait_s > MAX_TIMER_S else queue.deadlines.add(self, now_s, max_wait_s)
-        try:
-            request: bytes | None = await turn
-        finally:
-            timer.pop(self, None)
-        if self._refusal is None:
-            self._waiter = receive()
-            request = await self._waiter
-            # That future would keep the request's bytes until the call ends.
-            self._waiter = turn
-        if self._refusal is not None:
-            await context.abort(*queue.count_refusal(self._refusal))
-        if request is None or self._is_long_poll:
-            queue.calls.remove_call(self)
-        else:
-            queue.calls.note_request(self, len(request), queue.loop.time(), now_s + left_s)
-        queue.admit_calls()
-        return request
-
-    def on_timeout(self) -> None:
-        """Give up waiting, unless the call was admitted just now."""
-        if self._waiter is not None and not self._waiter.done():
-            self._queue.calls.remove_call(self)
-            self.wake_call(RefusalReason.DEADLINE)
-
-    def wake_call(self, refusal: RefusalReason | None) -> None:
-        """Let the call read its request, or end with a refusal."""
-        self._refusal = refusal
-        if self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)
-
-    def leave_queue(self) -> None:
-        """Make room for other calls, because this one is answered or cancelled."""
-        if self._waiter is not None:
-            self._queue.calls.remove_call(self)
-            self._queue.admit_calls()
-
-
-def _left_s(context: Context) -> float:
-    left_s = context.time_remaining()
-    return math.inf if left_s is None else left_s
+def new_queues(limits: QueueLimits, counters: GrpcQueueCounters) -> dict[Queue, TimedQueue]:
+    """Return the two queues of one listener, by what the table says about a method."""
+    records, control = (TimedQueue(name, limits, counters) for name in ("records", "control"))
+    return {Queue.RECORDS: records, Queue.LONG_POLL: records, Queue.CONTROL: control}
 
 
 def _max_wait_s(left_s: float) -> float:

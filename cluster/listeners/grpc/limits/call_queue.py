@@ -60,11 +60,8 @@ class Decisions(NamedTuple, Generic[T]):
     too_slow: list[T]
 
 
-class _State(enum.Enum):
-    WAITING = enum.auto()
-    READING = enum.auto()
-    SLOW = enum.auto()
-    RUNNING = enum.auto()
+_WAITING, _READING, _SLOW, _RUNNING = range(4)
+"""The states of a call. Each member of an enum would cost as much as a function call."""
 
 
 class _Client(Generic[T]):
@@ -101,7 +98,7 @@ class _Entry(Generic[T]):
         self.connection = connection
         self.arrived_s = arrived_s
         self.place = client.waiting + 1
-        self.state = _State.WAITING
+        self.state = _WAITING
         self.reserved_bytes = 0
 
 
@@ -111,13 +108,13 @@ class _AnswerRate:
     def __init__(self) -> None:
         self.per_s = float(MIN_ANSWERS_PER_S)
         self.count = 0
-        self._since_s = 0.0
+        self.since_s = 0.0
 
     def update_rate(self, now_s: float) -> None:
-        if (elapsed_s := now_s - self._since_s) >= RATE_INTERVAL_S:
-            past_weight = RATE_INTERVAL_S / (RATE_INTERVAL_S + elapsed_s)
-            self.per_s = max(past_weight * self.per_s + (1 - past_weight) * self.count / elapsed_s, MIN_ANSWERS_PER_S)
-            self.count, self._since_s = 0, now_s
+        elapsed_s = now_s - self.since_s
+        past_weight = RATE_INTERVAL_S / (RATE_INTERVAL_S + elapsed_s)
+        self.per_s = max(past_weight * self.per_s + (1 - past_weight) * self.count / elapsed_s, MIN_ANSWERS_PER_S)
+        self.count, self.since_s = 0, now_s
 
 
 class CallQueue(Generic[T]):
@@ -128,8 +125,8 @@ class CallQueue(Generic[T]):
         self._max_slow_requests = max_slow_requests
         self._entries: dict[T, _Entry[T]] = {}
         self._clients: dict[str, _Client[T]] = {}
-        self._turns: OrderedDict[_Client[T], None] = OrderedDict()
-        """The clients with waiting calls; the first one is next."""
+        self.turns: OrderedDict[_Client[T], None] = OrderedDict()
+        """The clients with waiting calls; the first one is next. While there is none, `admit_calls` has no work."""
         # When each call has had its time in its state, earliest first. An expired running call is in none of them.
         self._reading: OrderedDict[T, float] = OrderedDict()
         self._slow: OrderedDict[T, float] = OrderedDict()
@@ -143,14 +140,14 @@ class CallQueue(Generic[T]):
     @property
     def next_expiry_s(self) -> float | None:
         """When the next reservation ends; None if there is none, or if no call waits for that."""
-        if not self._turns:
+        if not self.turns:
             return None
-        return min((next(iter(calls.values())) for calls in (self._reading, self._running) if calls), default=None)
+        return min([next(iter(calls.values())) for calls in (self._reading, self._running) if calls], default=None)
 
     @property
     def may_refuse(self) -> bool:
         """Whether `find_refusal` can find anything, for any client."""
-        return bool(self._turns) or len(self._entries) >= self._max_calls
+        return bool(self.turns) or len(self._entries) >= self._max_calls
 
     def find_refusal(self, client_name: str, max_wait_s: float) -> RefusalReason | None:
         """Return why a client's next call must not be added; None if it may."""
@@ -164,37 +161,47 @@ class CallQueue(Generic[T]):
             return RefusalReason.FULL
         return None
 
-    def add_call(self, call: T, client_name: str, connection_name: str, now_s: float) -> None:
-        """Let a call wait behind those of its connection."""
+    def add_call(self, call: T, client_name: str, connection_name: str, now_s: float) -> bool:
+        """Add a call, and return whether it is admitted. Otherwise it waits behind those of its connection."""
         client = self._clients[client_name] = self._clients.get(client_name) or _Client(client_name)
         connections = client.connections
         connection = connections[connection_name] = connections.get(connection_name) or _Connection(connection_name)
-        self._entries[call] = _Entry(client, connection, now_s)
-        connection.waiting[call] = client.turns[connection] = self._turns[client] = None
+        entry = self._entries[call] = _Entry(client, connection, now_s)
         connection.calls += 1
         client.calls += 1
+        if not self.turns and self._begin_reading(call, entry, now_s):
+            return True
+        connection.waiting[call] = client.turns[connection] = self.turns[client] = None
         client.waiting += 1
+        return False
 
     def admit_calls(self, now_s: float) -> Decisions[T]:
-        """End the expired reservations, and admit the calls for which there is room."""
-        self._answers.update_rate(now_s)
+        """End the expired reservations, and admit the waiting calls for which there is room."""
         admitted: list[T] = []
-        too_slow, skipped = self._expire_reservations(now_s) if self._turns else [], 0
-        while skipped < len(self._turns) and self._free_bytes >= MAX_RESERVED_BYTES:
-            client = next(iter(self._turns))
-            self._turns.move_to_end(client)
-            if client.reserved_bytes >= MAX_SHARE_OF_FREE * self._free_bytes:
-                skipped += 1
-                continue
+        too_slow, skipped = self._expire_reservations(now_s) if self.turns else [], 0
+        while skipped < len(self.turns) and self._free_bytes >= MAX_RESERVED_BYTES:
+            client = next(iter(self.turns))
+            self.turns.move_to_end(client)
             connection = next(iter(client.turns))
-            client.turns.move_to_end(connection)
-            call, skipped = next(iter(connection.waiting)), 0
-            entry = self._leave_state(call)
-            entry.state, self._reading[call] = _State.READING, now_s + READING_S
-            self._reserve(entry, MAX_RESERVED_BYTES)
-            client.last_place, client.last_wait_s = entry.place, now_s - entry.arrived_s
-            admitted.append(call)
+            call = next(iter(connection.waiting))
+            if self._begin_reading(call, self._entries[call], now_s):
+                client.turns.move_to_end(connection)
+                self._end_wait(call, client, connection)
+                admitted.append(call)
+                skipped = 0
+            else:
+                skipped += 1
         return Decisions(admitted, too_slow)
+
+    def _begin_reading(self, call: T, entry: _Entry[T], now_s: float) -> bool:
+        """Admit a call if there is room for its client, and return whether there is."""
+        client = entry.client
+        if self._free_bytes < MAX_RESERVED_BYTES or client.reserved_bytes >= MAX_SHARE_OF_FREE * self._free_bytes:
+            return False
+        entry.state, self._reading[call] = _READING, now_s + READING_S
+        self._reserve(entry, MAX_RESERVED_BYTES)
+        client.last_place, client.last_wait_s = entry.place, now_s - entry.arrived_s
+        return True
 
     def _expire_reservations(self, now_s: float) -> list[T]:
         """Returns the slow calls that were removed."""
@@ -202,7 +209,7 @@ class CallQueue(Generic[T]):
             self._leave_state(next(iter(self._running)))
         while _has_expired(self._reading, now_s):
             entry = self._leave_state(call := next(iter(self._reading)))
-            entry.state, self._slow[call] = _State.SLOW, now_s + STALLED_S
+            entry.state, self._slow[call] = _SLOW, now_s + STALLED_S
             entry.connection.slow_requests += 1
         removed = []
         while len(self._slow) > self._max_slow_requests:
@@ -218,8 +225,10 @@ class CallQueue(Generic[T]):
     def note_request(self, call: T, size: int, now_s: float, deadline_s: float) -> None:
         """Record that the request of an admitted call has arrived, with `size` bytes."""
         entry = self._leave_state(call)
-        assert entry.state in (_State.READING, _State.SLOW), entry.state
-        entry.state, self._running[call] = _State.RUNNING, now_s + RUNNING_S
+        assert entry.state in (_READING, _SLOW), entry.state
+        entry.state, self._running[call] = _RUNNING, now_s + RUNNING_S
+        if now_s >= self._answers.since_s + RATE_INTERVAL_S:
+            self._answers.update_rate(now_s)
         share_bytes = int(self._budget_bytes / max(1, self._answers.per_s * LATENCY_FRACTION * (deadline_s - now_s)))
         self._reserve(entry, min(max(size, share_bytes, MIN_RESERVED_BYTES), MAX_RESERVED_BYTES))
 
@@ -229,7 +238,7 @@ class CallQueue(Generic[T]):
             return
         entry = self._leave_state(call)
         del self._entries[call]
-        self._answers.count += entry.state is _State.RUNNING
+        self._answers.count += entry.state == _RUNNING
         client, connection = entry.client, entry.connection
         connection.calls -= 1
         client.calls -= 1
@@ -241,24 +250,25 @@ class CallQueue(Generic[T]):
     def _leave_state(self, call: T) -> _Entry[T]:
         """End a call's wait or its reservation."""
         entry = self._entries[call]
-        client, connection = entry.client, entry.connection
         self._reserve(entry, 0)
-        match entry.state:
-            case _State.WAITING:
-                del connection.waiting[call]
-                client.waiting -= 1
-                if not connection.waiting:
-                    del client.turns[connection]
-                if not client.waiting:
-                    del self._turns[client]
-            case _State.READING:
-                del self._reading[call]
-            case _State.SLOW:
-                del self._slow[call]
-                connection.slow_requests -= 1
-            case _State.RUNNING:
-                self._running.pop(call, None)
+        if entry.state == _RUNNING:
+            self._running.pop(call, None)
+        elif entry.state == _READING:
+            del self._reading[call]
+        elif entry.state == _SLOW:
+            del self._slow[call]
+            entry.connection.slow_requests -= 1
+        else:
+            self._end_wait(call, entry.client, entry.connection)
         return entry
+
+    def _end_wait(self, call: T, client: _Client[T], connection: _Connection[T]) -> None:
+        del connection.waiting[call]
+        client.waiting -= 1
+        if not connection.waiting:
+            del client.turns[connection]
+        if not client.waiting:
+            del self.turns[client]
 
     def _reserve(self, entry: _Entry[T], size: int) -> None:
         self._free_bytes -= size - entry.reserved_bytes

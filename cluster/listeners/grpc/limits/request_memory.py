@@ -42,7 +42,7 @@ class RequestMemory:
                 f"this node is processing requests of {self.held_bytes} bytes, limit {self._limit.limit}: send these "
                 f"{size} bytes again in a moment, or to another node"
             )
-        self.count_request(principal, size)
+        self._limit.add(principal, size)
 
     def count_request(self, principal: str, size: int) -> None:
         """Count a request."""

@@ -5,7 +5,6 @@ client has read the response.
 """
 
 import asyncio
-from collections import Counter
 from functools import partial
 from typing import Self
 
@@ -32,7 +31,7 @@ class StreamLimiter:
 
     def __init__(self, limit_bytes: int = MAX_STREAMS_BYTES) -> None:
         self._limit = SharedLimit(limit_bytes)
-        self._unread_bytes = Counter[str]()
+        self._unread_bytes: dict[str, int] = {}
         self.waiting_pulls = SharedLimit(limit_bytes // STREAM_BYTES // 2)
         """Pulls that may wait get half of the slots. The rest stays free for streams, and for pulls that find a job."""
 
@@ -46,20 +45,20 @@ class StreamLimiter:
         size, task = STREAM_BYTES + 2 * response_bytes, asyncio.current_task()
         assert task is not None
         self._limit.add(principal, size)
-        self._unread_bytes[principal] += size
+        self._unread_bytes[principal] = self._unread_bytes.get(principal, 0) + size
         task.add_done_callback(partial(self._release_response, principal, size))
 
     def _release_response(self, principal: str, size: int, _task: object) -> None:
         self._limit.release(principal, size)
-        self._unread_bytes[principal] -= size
-        if not self._unread_bytes[principal]:
-            del self._unread_bytes[principal]
+        if left := self._unread_bytes.pop(principal) - size:
+            self._unread_bytes[principal] = left
 
     def check_unread_responses(self, principal: str) -> None:
         """Raise TooManyStreamsError if a principal must read its responses before it gets another one."""
-        if self._unread_bytes[principal] > UNREAD_BYTES_MIN and not self._limit.has_room(principal, STREAM_BYTES):
+        unread = self._unread_bytes.get(principal, 0)
+        if unread > UNREAD_BYTES_MIN and not self._limit.has_room(principal, STREAM_BYTES):
             raise TooManyStreamsError(
-                f"unread responses for {principal} take {self._unread_bytes[principal]} bytes, and this node has no "
+                f"unread responses for {principal} take {unread} bytes, and this node has no "
                 "room for more: read them or cancel their calls, and then try again"
             )
 
@@ -79,6 +78,10 @@ class StreamSlot:
         return self
 
     def __exit__(self, *_error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stop counting the stream."""
         self._limit.release(self._principal, self._size)
         self._size = 0
 

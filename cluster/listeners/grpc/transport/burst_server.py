@@ -12,6 +12,11 @@ together within the limits of one more burst. The stream that reaches a limit co
 turns. A stream is busy if at most one burst has run since its previous read, or write, began. For other streams a poll
 would only cost time.
 
+A refusal costs a third of a served call, so in a large overload refusals alone would fill the loop, and every call
+would expire before it is seen. So the server asks for fewer calls when it refuses many (`_Accepts`), and the core,
+whose own queue is short, cancels the rest for much less. The core cannot tell clients apart, but it can keep a separate
+queue for a method. Publish has one, so that a flood of it does not get streams and health checks cancelled.
+
 The core aborts the process if an operation starts after the queue's shutdown, or if a server with a port is destroyed
 before its own shutdown. A queue that is freed with open operations blocks the process forever. So `stop` goes through
 all of the states below, and until then the open operations keep the server alive.
@@ -24,7 +29,9 @@ import asyncio
 import contextvars
 import enum
 import logging
+import math
 import threading
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, NoReturn, Self, TypeVar, cast
@@ -34,8 +41,9 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 from grpc._cython import cygrpc  # type: ignore[attr-defined]  # noqa: TID251
 
-from ottla.cluster.listeners.grpc.caller import Context
-from ottla.cluster.listeners.grpc.limits.admission import Ticket
+from ottla.cluster.listeners.grpc.caller import client_of
+from ottla.cluster.listeners.grpc.limits.admission import RefusalStatus, TimedQueue
+from ottla.cluster.listeners.grpc.table import METHODS, Queue, queue_of
 from ottla.cluster.listeners.grpc.transport.method_handlers import (
     HandlerFunction,
     find_handler,
@@ -50,8 +58,13 @@ from ottla.common.node_log import get_logger
 
 log = get_logger("grpc")
 
-OPEN_ACCEPTS = 128
-"""The core passes on this many new calls before the loop must ask for more."""
+MIN_ACCEPTS, MAX_ACCEPTS = 128, 1024
+"""Each of the core's queues passes on this many new calls before the loop must ask for more: at first, and at most."""
+MAX_CALLS_IN_CORE = 1000
+"""More calls wait in each of these queues. In an overload all do, so the queue must take a fraction of a second."""
+REFUSALS_PER_TICK, TICK_S = 10, 0.01
+"""The lasting rate of refusals, which takes a tenth of the loop. The ticks of a busy loop are further apart."""
+PUBLISH = METHODS["Publish"].path
 BURST_EVENTS, BURST_S = 128, 0.005
 """A burst ends after this many events or seconds. The handlers that it has woken run before the next one."""
 KNOWN_PATHS_MAX = 256
@@ -78,8 +91,11 @@ class _State(enum.Enum):
     CLOSED = enum.auto()
 
 
+_OPEN_STATES = _State.SERVING, _State.STOPPING
+
+
 class _Burst:
-    """Counts events against the limits of a burst. Its time begins with the first one."""
+    """Counts the events that streams take against the limits of a burst. Its time begins with the first one."""
 
     __slots__ = ("_end_s", "events")
 
@@ -101,31 +117,81 @@ class _Method(NamedTuple):
     """Without its service."""
     handler: Any
     function: HandlerFunction
+    queue: TimedQueue | None
+    is_long_poll: bool
+
+
+class _Accepts:
+    """Asks one of the core's queues for calls. Each refusal lowers the number of open requests, and time raises it."""
+
+    def __init__(self, server: "BurstServer", request_call: Callable[[object], object], path: str = "") -> None:
+        """`path` is the queue's only method, which the core does not report."""
+        self.path = path.encode()
+        self._server = server
+        self._request_call = request_call
+        self._open = 0
+        self._wanted = server.max_accepts
+        self._is_recovering = False
+
+    def ask_for_calls(self, most: int) -> None:
+        """Open further requests, as far as they are wanted."""
+        for _ in range(min(most, self._wanted - self._open) if self._server.state is _State.SERVING else 0):
+            self._open += 1
+            self._request_call(self._on_call)
+
+    def _on_call(self, event: Event) -> None:
+        self._open -= 1
+        if event.success:
+            self._server.take_call(event, self)
+            # The second one lets the number grow with use. An idle node does not pay for it at its start and its stop.
+            self.ask_for_calls(2)
+
+    def hold_back(self) -> None:
+        """Take one call fewer. A debt is possible, because a call is often refused some time after its arrival."""
+        self._wanted = max(self._wanted - 1, -MIN_ACCEPTS)
+        if not self._is_recovering:
+            self._is_recovering = True
+            self._server.loop.call_later(TICK_S, self._recover)
+
+    def _recover(self) -> None:
+        self._wanted = min(self._wanted + REFUSALS_PER_TICK, self._server.max_accepts)
+        self.ask_for_calls(REFUSALS_PER_TICK)
+        self._is_recovering = self._wanted < self._server.max_accepts
+        if self._is_recovering:
+            self._server.loop.call_later(TICK_S, self._recover)
 
 
 class BurstServer:
     """Has the methods of `grpc.aio.Server` that a listener uses. Handlers must be coroutines or async generators."""
 
-    def __init__(self, options: Sequence[tuple[str, int]], new_ticket: Callable[[str], Ticket | None]) -> None:
-        """`new_ticket` gets the method's name for each call. A call with a ticket reads its request in its turn."""
+    def __init__(
+        self, options: Sequence[tuple[str, int]], queues: Mapping[Queue, TimedQueue], max_pending_calls: int
+    ) -> None:
+        """A call with a queue reads its request in its turn. `max_pending_calls` is as in `QueueLimits`."""
+        in_core = max(1, min(max_pending_calls // 2, MAX_CALLS_IN_CORE))
+        self.max_accepts = min(max(max_pending_calls // 2 - in_core, MIN_ACCEPTS), MAX_ACCEPTS)
         self.state = _State.NEW
         self.loop = asyncio.get_running_loop()
         self.limited_log = RateLimitedLogger(log)
         self.tasks: dict[_Call, asyncio.Task[None]] = {}
         """The calls whose handlers are running. Their tasks raise no errors, and `stop` cancels them."""
         self.burst_count = 0
-        self._new_ticket = new_ticket
+        self._queues = queues
+        self._unstarted: deque[_Call] = deque()
+        """The calls without a queue. Thousands of streams arrive faster than they start, and must leave the core."""
+        self._max_unstarted = max(1, max_pending_calls - 2 * (in_core + self.max_accepts))
         self._services: list[grpc.GenericRpcHandler] = []
         self._methods: dict[bytes, _Method] = {}
         self._queue = cygrpc.CompletionQueue()
-        self._server = cygrpc.Server(tuple(options), False)
+        self._server = cygrpc.Server((*options, *pending_options(in_core, in_core)), False)
         self._server.register_completion_queue(self._queue)
+        self._server.register_method(PUBLISH)
         self._thread = threading.Thread(target=self._wait_for_events, name="grpc-events", daemon=True)
         self._loop_polls = threading.Lock()
         """Free only while it is the thread's turn to poll."""
         self._stream_burst: _Burst | None = None
         """None while it is the thread's turn, and after the streams have reached its limits."""
-        self._burst_ended = asyncio.Event()
+        self._burst_ended: asyncio.Event | None = None
         self._context = contextvars.copy_context()
         self._closed = asyncio.Event()
 
@@ -149,8 +215,10 @@ class BurstServer:
         self._server.start(False)
         self.state = _State.SERVING
         self._thread.start()
-        for _ in range(OPEN_ACCEPTS):
-            self._server.request_call(self._queue, self._queue, self._on_call)
+        queues = self._queue, self._queue
+        _Accepts(self, partial(self._server.request_call, *queues)).ask_for_calls(MIN_ACCEPTS)
+        request_publish = partial(self._server.request_registered_call, *queues, PUBLISH)
+        _Accepts(self, request_publish, PUBLISH).ask_for_calls(MIN_ACCEPTS)
 
     async def stop(self, grace: None) -> None:
         """End all calls with UNAVAILABLE, close the connections and the ports, and end the thread."""
@@ -167,6 +235,8 @@ class BurstServer:
         await self._closed.wait()
 
     async def _end_calls(self) -> None:
+        while self._unstarted:
+            self._unstarted.popleft().send_status(grpc.StatusCode.UNAVAILABLE, STOPPING)
         # A task that is cancelled before its first step would send no status.
         await asyncio.sleep(0)
         for task in self.tasks.values():
@@ -184,16 +254,21 @@ class BurstServer:
 
     def _run_burst(self, polled: list[Event]) -> None:
         """Handle the events that are ready. `polled` has that of the thread, which must not keep its call alive."""
-        burst, self._stream_burst = _Burst(), None
+        events, end_s, self._stream_burst = 0, real_time.perf_counter() + BURST_S, None
         self.burst_count += 1
         try:
-            while burst.has_room():
-                if not self._handle_event(polled.pop() if polled else self._queue.poll(WITHOUT_WAITING), burst):
+            while self._handle_event(polled.pop() if polled else self._queue.poll(WITHOUT_WAITING)):
+                events += 1
+                if events >= BURST_EVENTS + len(self._unstarted) or real_time.perf_counter() >= end_s:
                     break
+            for _ in range(min(len(self._unstarted), BURST_EVENTS)):
+                call = self._unstarted.popleft()
+                self.tasks[call] = self.loop.create_task(call.serve_call())
         finally:
-            self._burst_ended.set()
-            self._burst_ended.clear()
-            if burst.events and self.state is not _State.CLOSED:
+            if self._burst_ended is not None:
+                self._burst_ended.set()
+                self._burst_ended = None
+            if (events or self._unstarted) and self.state is not _State.CLOSED:
                 self._stream_burst = _Burst()
                 # The woken handlers run first, and start operations of which many end at once.
                 self.loop.call_soon(self._run_burst, polled)
@@ -204,13 +279,12 @@ class BurstServer:
             self._server.destroy()
             self._closed.set()
 
-    def _handle_event(self, event: Event, burst: _Burst) -> bool:
+    def _handle_event(self, event: Event) -> bool:
         """Return False if the event only says that the queue is empty or has shut down."""
         if event.completion_type != cygrpc.CompletionType.operation_complete:
             if event.completion_type == cygrpc.CompletionType.queue_shutdown:
                 self.state = _State.CLOSED
             return False
-        burst.count_event()
         event.tag(event)
         return True
 
@@ -222,40 +296,43 @@ class BurstServer:
     async def finish_operation(self, operation: asyncio.Future[T], burst: _Burst | None) -> T:
         """Return the result of a stream's operation, without yielding if its event is ready and fits into `burst`."""
         # A new call must not inherit the context variables of this stream, such as its caller.
-        while burst and self._context.run(self._handle_event, self._queue.poll(WITHOUT_WAITING), burst):
+        while burst and self._context.run(self._handle_event, self._queue.poll(WITHOUT_WAITING)):
+            burst.count_event()
             if operation.done():
                 return operation.result()
             burst = self.open_stream_burst()
         if burst is None and self._stream_burst is not None:
             # This stream has reached the limit. The next burst wakes the others before it.
             self._stream_burst = None
+            self._burst_ended = self._burst_ended or asyncio.Event()
             await self._burst_ended.wait()
         return await operation
 
-    def _on_call(self, event: Event) -> None:
-        if not event.success:
-            return
-        call = _Call(self, event)
+    def take_call(self, event: Event, accepts: _Accepts) -> None:
+        """Start or refuse a new call."""
+        path = accepts.path or event.call_details.method
+        method = self._methods.get(path) or self._find_method(path)
+        call = _Call(self, event, accepts, cast("_Method", method))
         if self.state is not _State.SERVING:
             call.send_status(grpc.StatusCode.UNAVAILABLE, STOPPING)
-            return
-        self._server.request_call(self._queue, self._queue, self._on_call)
-        path = event.call_details.method
-        method = self._methods.get(path) or self._find_method(path)
-        if method is None:
+        elif method is None:
             call.send_status(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
-        elif (ticket := self._new_ticket(method.name)) and (refusal := ticket.check_room(cast("Context", call))):
-            # `read` would refuse it too, but at the cost of a task.
-            call.send_status(*refusal)
-        else:
-            self.tasks[call] = self.loop.create_task(call.serve_call(method, ticket))
+        elif (queue := method.queue) is None:
+            self._unstarted.append(call)
+            if len(self._unstarted) > self._max_unstarted:
+                accepts.hold_back()
+        # `read` would refuse it too, but at the cost of a task.
+        elif not (queue.calls.may_refuse and queue.refuse_without_room(call, call.peer(), call.left_s())):
+            self.tasks[call] = self.loop.create_task(call.serve_call())
 
     def _find_method(self, path: bytes) -> _Method | None:
         name = path.decode(errors="replace")
         if handler := find_handler(self._services, name):
             if len(self._methods) >= KNOWN_PATHS_MAX:
                 self._methods.clear()
-            self._methods[path] = _Method(name.rpartition("/")[2], handler, function_of(handler))
+            kind = queue_of(name := name.rpartition("/")[2])
+            queue = self._queues.get(kind)
+            self._methods[path] = _Method(name, handler, function_of(handler), queue, kind is Queue.LONG_POLL)
         return self._methods.get(path)
 
 
@@ -267,16 +344,18 @@ class _Call:
     """
 
     __slots__ = (
-        "_call", "_event", "_handler", "_has_headers", "_has_more", "_peer", "_reads_busy_until", "_server", "_ticket",
-        "_trailers", "_writes_busy_until",
+        "_accepts", "_call", "_event", "_has_headers", "_has_more", "_method", "_peer", "_reads_busy_until", "_request",
+        "_server", "_trailers", "_writes_busy_until",
     )  # fmt: skip
 
-    def __init__(self, server: BurstServer, event: Event) -> None:
+    def __init__(self, server: BurstServer, event: Event, accepts: _Accepts, method: _Method) -> None:
         self._server = server
         self._event = event
         self._call = event.call
-        self._handler: Any = None
-        self._ticket: Ticket | None = None
+        self._accepts = accepts
+        self._method = method
+        self._request: asyncio.Future[object] | None = None
+        """The result of the `read` that is open."""
         self._peer = ""
         self._has_headers = False
         self._has_more = False
@@ -285,16 +364,19 @@ class _Call:
         self._trailers: Metadata | None = None
         """None until the status is sent."""
 
-    async def serve_call(self, method: _Method, ticket: Ticket | None) -> None:
+    async def serve_call(self) -> None:
         """Run the handler and send its response. If the caller does not get it, the task ends as cancelled."""
-        self._handler, self._ticket = method.handler, ticket
+        method = self._method
         try:
             self._start_batch((cygrpc.ReceiveCloseOnServerOperation(0),), self._on_close)
             try:
-                response = await self._run_handler(method)
+                if (request := self if method.handler.request_streaming else await self.read()) is grpc.aio.EOF:
+                    await self.abort(grpc.StatusCode.INVALID_ARGUMENT, "the call has ended without its request")
+                response = await run_handler(method.function, request, self)
             finally:
-                if ticket is not None:
-                    ticket.leave_queue()
+                request = self._request = None
+                if method.queue is not None:
+                    method.queue.leave(self)
             sent = self.send_status(grpc.StatusCode.OK, response=response)
             del response
             if not await sent:
@@ -315,12 +397,6 @@ class _Call:
             finally:
                 del self._server.tasks[self]
 
-    async def _run_handler(self, method: _Method) -> object:
-        request = self if method.handler.request_streaming else await self.read()
-        if request is grpc.aio.EOF:
-            await self.abort(grpc.StatusCode.INVALID_ARGUMENT, "the call has ended without its request")
-        return await run_handler(method.function, request, self)
-
     def _on_close(self, event: Event) -> None:
         if self._trailers is None and event.batch_operations[0].cancelled():
             self._trailers = ()
@@ -328,7 +404,7 @@ class _Call:
 
     def _start_batch(self, operations: tuple[object, ...], on_end: Callable[[Event], None]) -> bool:
         return (
-            self._server.state in (_State.SERVING, _State.STOPPING)
+            self._server.state in _OPEN_STATES
             and self._call.start_server_batch(operations, on_end) == cygrpc.CallError.ok
         )
 
@@ -343,7 +419,7 @@ class _Call:
         """Return the operations that send the headers, unless they are sent, and a response, unless it is None."""
         operations = [] if self._has_headers else [cygrpc.SendInitialMetadataOperation(None, 0)]
         if response is not None:
-            encode = self._handler.response_serializer
+            encode = self._method.handler.response_serializer
             operations.append(cygrpc.SendMessageOperation(encode(response) if encode else response, flags))
         self._has_headers = True
         return operations
@@ -352,33 +428,56 @@ class _Call:
         self, code: grpc.StatusCode, details: str = "", trailers: Metadata = (), response: object = None
     ) -> asyncio.Future[bool]:
         """End the call, unless it has ended. Without a response all is one frame, after which gRPC's clients retry."""
-        status = cygrpc.SendStatusFromServerOperation(trailers, code.value[0], details.encode(errors="replace"), 0)
+        status = cygrpc.SendStatusFromServerOperation(trailers, code._value_[0], details.encode(errors="replace"), 0)
         sent = self._send(*self._output(response), status)
         self._trailers = self._trailers or trailers
         return sent
 
-    def _receive(self) -> asyncio.Future[bytes | None]:
-        received = self._server.loop.create_future()
-        if not self._start_batch((cygrpc.ReceiveMessageOperation(0),), partial(_note_received, received)):
-            received.set_result(None)
-        return received
-
-    def _receive_in_stream(self) -> Awaitable[bytes | None]:
-        server, received = self._server, self._receive()
+    def read(self) -> Awaitable[object]:
+        """Return the next request, or `grpc.aio.EOF`. Raises AbortError if the call's queue refuses it."""
+        server, queue = self._server, self._method.queue
+        request = self._request = server.loop.create_future()
+        if queue is not None:
+            queue.join(self, client_of(cast("Any", self)), self.peer(), self.left_s())
+            return request
+        self.begin_reading()
         is_busy = server.burst_count <= self._reads_busy_until
         self._reads_busy_until = server.burst_count + 1
-        return server.finish_operation(received, server.open_stream_burst()) if is_busy else received
+        return server.finish_operation(request, server.open_stream_burst()) if is_busy else request
 
-    async def read(self) -> object:
-        """Return the next request, or `grpc.aio.EOF`."""
-        if self._ticket is None:
-            data = await self._receive_in_stream()
-        else:
-            data = await self._ticket.read_in_turn(cast("Context", self), self._receive)
-        if data is None:
-            return grpc.aio.EOF
-        decode = self._handler.request_deserializer
-        return decode(data) if decode else data
+    def begin_reading(self) -> None:
+        """Ask the core for the next request."""
+        if not self._start_batch((cygrpc.ReceiveMessageOperation(0),), self._on_request):
+            self._server.loop.call_soon(self._on_request, None)
+
+    def _on_request(self, event: Event) -> None:
+        request, self._request = self._request, None
+        if request is None or request.done():
+            return
+        data, method = event and event.batch_operations[0].message(), self._method
+        if method.queue is not None:
+            if data is None or method.is_long_poll:
+                method.queue.leave(self)
+            else:
+                method.queue.note_request(self, len(data), self.left_s())
+        decode = method.handler.request_deserializer
+        try:
+            request.set_result(grpc.aio.EOF if data is None else decode(data) if decode else data)
+        except DecodeError as error:
+            request.set_exception(error.with_traceback(None))
+
+    def on_timeout(self) -> None:
+        """Give up waiting in the queue."""
+        assert self._method.queue is not None
+        self._method.queue.give_up(self)
+
+    def refuse(self, status: RefusalStatus) -> None:
+        """End the call without its request."""
+        self._accepts.hold_back()
+        self.send_status(*status)
+        request, self._request = self._request, None
+        if request is not None and not request.done():
+            request.set_exception(grpc.aio.AbortError())
 
     def __aiter__(self) -> Self:
         return self
@@ -420,8 +519,13 @@ class _Call:
 
     def time_remaining(self) -> float | None:
         """Return the seconds until the deadline; None without one."""
+        left_s = self.left_s()
+        return None if left_s == math.inf else left_s
+
+    def left_s(self) -> float:
+        """Return the seconds until the deadline; infinity without one."""
         left_s: float = self._event.call_details.deadline - real_time.time_ns() / 1e9
-        return None if left_s > NO_DEADLINE_S else max(left_s, 0.0)
+        return math.inf if left_s > NO_DEADLINE_S else max(left_s, 0.0)
 
 
 # A future must not keep its event, whose tag refers to the future.
@@ -430,6 +534,9 @@ def _note_sent(sent: asyncio.Future[bool], event: Event) -> None:
         sent.set_result(event.success)
 
 
-def _note_received(received: asyncio.Future[bytes | None], event: Event) -> None:
-    if not received.done():
-        received.set_result(event.batch_operations[0].message())
+def pending_options(soft_limit: int, hard_limit: int) -> Sequence[tuple[str, int]]:
+    """Limit the calls that wait to be accepted. Between the limits gRPC cancels some at random, and above them all."""
+    return [
+        ("grpc.server.max_pending_requests", soft_limit),
+        ("grpc.server.max_pending_requests_hard_limit", hard_limit),
+    ]

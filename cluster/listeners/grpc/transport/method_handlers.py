@@ -1,8 +1,8 @@
 """Finds and runs the handler of a gRPC method, whichever of the four kinds it is."""
 
-import inspect
-from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from types import AsyncGeneratorType
+from typing import Any, NamedTuple, cast
 
 import grpc
 
@@ -30,11 +30,12 @@ def function_of(handler: Any) -> HandlerFunction:
     return function
 
 
-async def run_handler(function: HandlerFunction, request: object, context: Any) -> object:
+def run_handler(function: HandlerFunction, request: object, context: Any) -> Awaitable[object]:
     """Return the response of a handler. Responses that it yields are written to `context`, and the result is None."""
-    result = function(request, context)
-    if not inspect.isasyncgen(result):
-        return await result
-    async for response in result:
+    result: Any = function(request, context)
+    return _write_all(result, context) if isinstance(result, AsyncGeneratorType) else cast("Awaitable[object]", result)
+
+
+async def _write_all(responses: AsyncIterator[object], context: Any) -> None:
+    async for response in responses:
         await context.write(response)
-    return None

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 from time import perf_counter_ns
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from uuid import uuid4
 
 from google.protobuf.message import Message
@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.failover.broker_lease import LOST_CLUSTER_S, BrokerLease
 from ottla.cluster.listeners.grpc.handlers import packing
-from ottla.cluster.listeners.grpc.limits.bounds import check_entries
+from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, check_entries
 from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
 from ottla.cluster.messaging.delays.due_time import DueTime
@@ -86,13 +86,11 @@ class GrpcPublish:
         publishes = await self.encode_batches(caller, request)
         max_wait_s = max_wait_of(time_left_s)
         outcomes = [self.submit(caller, publish, max_wait_s) for publish in publishes]
-        results = [await outcomes[0]] if len(outcomes) == 1 else await asyncio.gather(*outcomes)
-        offsets = [result for result in results if isinstance(result, int)]
-        if len(offsets) < len(results):
+        results: list[Any] = [await outcomes[0]] if len(outcomes) == 1 else await asyncio.gather(*outcomes)
+        if errors := [result for result in results if isinstance(result, OttlaError)]:
             # A fatal error takes precedence: the client should not learn of it only after a retry.
-            errors = (result for result in results if isinstance(result, OttlaError))
             raise min(errors, key=lambda error: error.retriable)
-        return self.answer(publishes, offsets, began_ns)
+        return self.answer(publishes, results, began_ns)
 
     def submit(
         self, caller: Caller, publish: PartitionPublish, max_wait_s: float, order: PublishOrder | None = None
@@ -122,7 +120,8 @@ class GrpcPublish:
         """
         check_publish(request)
         now_ms = self._now_wall_ms()
-        due = due_of(request, self._delays.clock.wall_ms())
+        is_delayed = request.delay_ms or request.HasField("deliver_at")
+        due = due_of(request, self._delays.clock.wall_ms()) if is_delayed else None
         partitions = await self._handler.partitions(caller, request.topic, original=original, chosen=request.partition)
         if not is_large(request, len(request.records)):
             publishes = _packed(caller, request, partitions, now_ms, due)
@@ -167,7 +166,8 @@ def is_large(request: Message, records: int) -> bool:
 
 def check_publish(request: pb.PublishRequest) -> None:
     """Raise InvalidRequestError for a request that is wrong whatever its topic is."""
-    check_entries(request)
+    if len(request.records) > ENTRIES_MAX:
+        check_entries(request)
     if not request.topic:
         raise InvalidRequestError("the request has no topic")
     if not request.records:

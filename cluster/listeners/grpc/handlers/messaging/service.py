@@ -1,6 +1,7 @@
 """MessagingService of ottla.v1, for clients that do not need to know the cluster's nodes."""
 
 import asyncio
+from collections.abc import Coroutine
 from typing import Any
 
 from ottla.cluster.listeners.grpc.calls import Call, Stream
@@ -53,10 +54,10 @@ class GrpcMessaging:
         self._read = read
         self._calls = OpenCalls()
 
-    async def Publish(self, request: pb.PublishRequest, call: Call) -> pb.PublishResponse:
+    def Publish(self, request: pb.PublishRequest, call: Call) -> Coroutine[Any, Any, pb.PublishResponse]:
         """Publish the records of one request."""
         _refuse_repeat_without_id(request.request_id, call)
-        return await self._calls.finish(self._publish.publish(call.caller, request, call.time_remaining()))
+        return self._calls.finish(self._publish.publish(call.caller, request, call.time_remaining()))
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, call: Call) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
