@@ -1,5 +1,6 @@
 """Validation of batches without the log that they are for, so that a thread can do it before the append."""
 
+from collections.abc import Sequence
 from typing import NamedTuple, get_args
 
 from ottla.records.batch import (
@@ -41,6 +42,19 @@ class ValidatedBatches(NamedTuple):
     data: bytearray
     batches: list[tuple[int, BatchHeader]]
     config: LogConfig
+
+
+def join_validated(parts: Sequence[ValidatedBatches]) -> ValidatedBatches | bytearray:
+    """Return the batches of all parts for one append. If the settings have changed in between, none counts as valid."""
+    if len(parts) == 1:
+        return parts[0]
+    data, batches, config, are_valid = bytearray(), [], parts[0].config, True
+    for part in parts:
+        for position, header in part.batches:
+            batches.append((len(data) + position, header))
+        data += part.data
+        are_valid &= part.config is config
+    return ValidatedBatches(data, batches, config) if are_valid else data
 
 
 def validate_batches(batches: Buffer | ValidatedBatches, config: LogConfig, now_ms: int) -> ValidatedBatches:

@@ -204,7 +204,7 @@ class BrokerLease:
     @property
     def has_lost_cluster(self) -> bool:
         """Whether the lease ended longer ago than the election of a controller takes."""
-        return self.expired_ms >= 1000 * LOST_CLUSTER_S
+        return self._state is _LeaseState.ENDED and self.expired_ms >= 1000 * LOST_CLUSTER_S
 
     def ask_to_stop(self) -> None:
         """Ask with each heartbeat whether this broker may stop: see `on_stop_answer`."""

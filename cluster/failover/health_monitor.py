@@ -30,6 +30,8 @@ PING_S = 1.0
 PARTITIONS_PER_STEP = 500
 WINDOW_MS = 2000
 """A duration is the shortest of the attempts that have ended in this time."""
+DISTANCE_WINDOW_MS = 8000
+"""The same for the distance of a peer. Even under load, one of the pings in this time meets no delay."""
 PROBE_FILE = "sync-probe"
 PROBE_FILE_BYTES_MAX = 4096
 EXISTING_FILE = "directory.id"
@@ -67,6 +69,10 @@ class Stopwatch:
     def last_ms(self, since_ms: int) -> int:
         """Return the duration of the last attempt if it has ended since this time, otherwise 0."""
         return self._ended[-1][1] if self._ended and self._ended[-1][0] >= since_ms else 0
+
+    def least_ms(self, since_ms: int) -> int:
+        """Return the shortest of the attempts that have ended since this time; 0 if there is none."""
+        return min((duration_ms for ended_ms, duration_ms in self._ended if ended_ms >= since_ms), default=0)
 
     def shortest_ms(self, now_ms: int) -> int | None:
         """Return the shortest recent duration. If no attempt has ended recently, the one in progress counts."""
@@ -143,6 +149,9 @@ class HealthMonitor:
                 self._loads_ms.append(written_bytes // BYTES_PER_MS + written_logs * MS_PER_LOG)
                 self._check_descriptors()
                 self._start_pings(tasks)
+                since_ms = self._now_ms() - DISTANCE_WINDOW_MS
+                round_trips_ms = (stopwatch.least_ms(since_ms) for stopwatch in self._pings.values())
+                self._replicas.pace.round_trip_s = max(round_trips_ms, default=0) / 1000
 
     async def _watch_replication(self) -> None:
         late_replicas = self._late_replicas

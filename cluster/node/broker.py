@@ -431,7 +431,7 @@ class Broker:
         self.follower.metadata_changed(old, new)
         # Only then are the requests woken that wait for a new leader, which may be this node.
         self.leader_liveness.metadata_changed(old, new)
-        self.messaging.publish.rounds.abandon_old_leaders(old, new)
+        self.messaging.publish.rounds.metadata_changed(old, new)
 
     def _connect_events(self) -> None:
         """Connect events to their handlers, which run in this order.
@@ -445,6 +445,8 @@ class Broker:
         self.links.on_death.add(self.driver.peer_unreachable)
         self.links.on_death.add(self.controller.peer_unreachable)
         self.links.on_change.add(self.leader_liveness.wake_waiters)
+        self.links.on_change.add(self.messaging.publish.rounds.retry_soon)
+        self.lease.on_begin.add(self.messaging.publish.rounds.retry_soon)
         for service in self.coordinator_services:
             self.follower.on_roles.add(service.roles_changed)
             self.lease.on_end.add(service.lease_ended)

@@ -35,7 +35,7 @@ class MessagingServices:
     def __init__(self, broker: BrokerParts, transactions: TransactionServices) -> None:
         admin, rpc, partitions, authorizer = broker.admin, broker.rpc, broker.partitions, broker.authorizer
         settings, clock = TopicSettings(broker.node_id, broker.config.static), EarliestClock(broker.clock)
-        leader = PublishLeader(broker.produce, transactions.service)
+        leader = PublishLeader(broker.produce, transactions.service, broker.replicas.pace)
         self.publish = PublishService(broker.node_id, leader, admin, rpc, authorizer, settings)
         self.delay_leader = DelayLeader(broker.replicas, partitions, clock, broker.metadata)
         self.delays = DelayService(self.delay_leader, self.publish, admin, rpc, clock, settings, partitions)

@@ -15,7 +15,7 @@ silent, control requests are relayed, too, through several nodes if necessary (`
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Annotated, Any, Generic, Protocol, TypeVar
 
@@ -144,13 +144,15 @@ class PeerRpc:
         endpoint = self.endpoints[method.name] = RpcEndpoint(self, method, handler, target)
         return endpoint
 
-    async def send(self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float) -> bytes:
+    def send(
+        self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float
+    ) -> Awaitable[bytes]:
         """Return another node's reply. Raises PeerGoneError if there is none, for any reason."""
         data = msgspec.msgpack.encode(request)
         node_id, traffic = _id_of(node), method.traffic
         if route := self.find_route(node_id, traffic):
-            return await self._send_along(route, RelayRequest(node_id, method.name, data, timeout_s, traffic=traffic))
-        return await self._send_directly(node, method.name, data, timeout_s, traffic)
+            return self._send_along(route, RelayRequest(node_id, method.name, data, timeout_s, traffic=traffic))
+        return self._send_directly(node, method.name, data, timeout_s, traffic)
 
     async def handle_rpc(self, request: RelayRequest) -> bytes:
         """Relay a request along the route that its sender has chosen. Raises PeerGoneError."""

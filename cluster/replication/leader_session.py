@@ -27,6 +27,7 @@ from functools import partial
 from typing import Protocol
 
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownLeaderEpochError
+from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.peers.network import PeerStream
 from ottla.cluster.replication.frames import (
@@ -65,7 +66,7 @@ from ottla.storage.log_config import MAX_BATCH_BYTES
 # Otherwise it is sent with the next records, or after this time.
 WATERMARK_DELAY_S = 0.05
 SMALL_FRAME_BYTES, ACK_WAIT_S = 256 << 10, 0.02
-"""After a small frame, the next small one waits for the follower's acknowledgement, but no longer than this.
+"""After a small frame, the next one waits for the follower's acknowledgement, but no longer than this or `Pace` allows.
 
 A frame costs both nodes a gRPC message in each direction and the follower a sync, whatever its size. So the appends of
 many producers share one, as in Nagle's algorithm (RFC 896). A single producer that waits for its commit never waits.
@@ -91,7 +92,10 @@ class LedReplicas(Protocol):
 class LeaderSession:
     """Sends a follower the records it lacks, within the window, and applies its acknowledgements."""
 
-    def __init__(self, stream: PeerStream, replicas: LedReplicas, clock: Clock, quota: ReplicationQuota) -> None:
+    def __init__(
+        self, stream: PeerStream, replicas: LedReplicas, clock: Clock, quota: ReplicationQuota, pace: Pace | None = None
+    ) -> None:
+        self._pace = pace or Pace()
         self.received_frames = 0
         self._stream = stream
         self._replicas = replicas
@@ -269,7 +273,7 @@ class LeaderSession:
                 frame = self._next_frame()
                 is_small = 0 < self._bytes_sent - sent_before < SMALL_FRAME_BYTES and not self._subscriptions.ready
                 await (asyncio.sleep(0) if frame is None else self._stream.send(frame))
-                ack_deadline_s = loop.time() + ACK_WAIT_S if is_small else 0.0
+                ack_deadline_s = loop.time() + min(ACK_WAIT_S, self._pace.answer_wait_s) if is_small else 0.0
 
     async def _wait_for_ack(self, deadline_s: float) -> None:
         timer = asyncio.get_running_loop().call_at(deadline_s, self._next_frame_due.set)

@@ -29,6 +29,7 @@ from functools import partial
 from uuid import UUID
 
 from ottla.cluster.counters import IsrChanges
+from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.address_book import AddressBook
@@ -106,6 +107,7 @@ class ReplicaManager:
         """The stored position up to which the metadata is applied."""
         self._network = network
         self.group_commit = GroupCommit(directory.disk, on_flushed=self.log_flushed, on_error=self.log_failed)
+        self.pace = Pace(lambda: self.group_commit.last_sync_ms / 1000)
         self._clock = clock
         self._rng = rng
         self._incarnation = incarnation
@@ -143,7 +145,8 @@ class ReplicaManager:
 
     async def serve_follower(self, stream: PeerStream) -> None:
         """Serve one follower broker's stream until it breaks."""
-        session = self._sessions[stream.peer_id] = LeaderSession(stream, self, self._clock, self._leader_quota)
+        session = LeaderSession(stream, self, self._clock, self._leader_quota, self.pace)
+        self._sessions[stream.peer_id] = session
         try:
             await session.serve_follower()
         finally:

@@ -32,7 +32,6 @@ from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.slow_requests import SlowRequestLog
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
-from ottla.common.concurrency import wait_for_futures
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
@@ -41,10 +40,16 @@ from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.group_commit import SyncRound
-from ottla.storage.log_append import TransactionalAppend
+from ottla.storage.log_append import LeaderAppend, TransactionalAppend
 from ottla.storage.producers.errors import OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.producers.request_ids import FIRST_ID, has_request_id
-from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_by_either_clock
+from ottla.storage.validated_batches import (
+    ValidatedBatches,
+    join_validated,
+    may_take_long,
+    takes_long,
+    validate_by_either_clock,
+)
 
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
 MAX_PARTITIONS_PER_STEP = 10
@@ -113,6 +118,7 @@ class ProduceService:
         self.traffic = traffic or TrafficCounters()
         self._failed_batches = FailedBatches()
         self._find = partitions.find
+        self._serve = partitions.serve
         self._require_open = partitions.require_open
         self._find_pending = partitions.find_pending
         self._pending_logs = partitions.pending_logs
@@ -172,7 +178,7 @@ class ProduceService:
                 produced = Produced(request.topic, request.partition)
                 if sequences := sequence_range(connection_id, request.topic, request.partition, request.batches):
                     produced.on_failure = partial(self._failed_batches.note_failure, sequences)
-                results.append(self._refused(produced, error))
+                results.append(self.refused(produced, error))
             else:
                 results.append(self._append_to_partition(caller, request, acks, connection_id, transaction, validated))
             await yield_budget.pause()
@@ -186,6 +192,64 @@ class ProduceService:
         await self._wait_for_pending_log(caller, request, asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S)
         validated = await self._validate_in_thread(caller, request)
         return partial(self._append_to_partition, caller, request, ACKS_ALL, NO_CONNECTION, None, validated)
+
+    async def open_for_publish(
+        self, caller: Caller, first: PartitionBatches, transaction: ProducerTransaction | None
+    ) -> Partition:
+        """Return the partition for `append_published`, given the first batch. Raises the error for the client."""
+        if transaction is not None or self._pending_logs.identities:
+            deadline_s = asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S
+            await self._wait_for_pending_log(caller, first, deadline_s)
+            if transaction is not None:
+                await self._verify(caller, (first,), transaction, deadline_s)
+        partition = self.partition(caller, first)
+        partition.leader()
+        return partition
+
+    async def validate_each(
+        self, partition: Partition, batches: Sequence[Buffer], yield_budget: YieldBudget, deadline_s: float
+    ) -> tuple[dict[int, ValidatedBatches], dict[int, Produced]]:
+        """Return the valid batches, and the refusals of the others, by their index. It stops at the deadline."""
+        config, times_ms = partition.log.config, (self._now_wall_ms(), self._machine_ms())
+        valid, invalid, now_s = {}, {}, asyncio.get_running_loop().time
+        for index, batch in enumerate(batches):
+            if index:
+                await yield_budget.pause()
+                if now_s() >= deadline_s:
+                    break
+            try:
+                if may_take_long(batch) and takes_long(batch, config, min(times_ms)):
+                    valid[index] = await run_in_cpu_thread(validate_by_either_clock, batch, config, *times_ms)
+                else:
+                    valid[index] = validate_by_either_clock(batch, config, *times_ms)
+            except OttlaError as error:
+                produced = Produced(partition.topic, partition.identity.partition)
+                invalid[index] = self.refused(produced, error.with_traceback(None))
+        return valid, invalid
+
+    def append_published(
+        self, partition: Partition, parts: Sequence[ValidatedBatches], transaction: ProducerTransaction | None
+    ) -> Produced | None:
+        """Append with acks=all what `open_for_publish` has allowed. Errors are returned in the result.
+
+        Returns None, and appends nothing, if there are several batches and one is repeated or refused permanently.
+        """
+        produced = Produced(partition.topic, partition.identity.partition, began_ns=perf_counter_ns())
+        batches, is_one = join_validated(parts), len(parts) == 1
+        data = batches if isinstance(batches, bytearray) else batches.data
+        try:
+            # The lease may have ended meanwhile.
+            self._serve(produced.topic, produced.partition)
+            self._require_open(partition)
+            append = batches if transaction is None else _in_transaction(transaction, partition, data, batches)
+            appended = self._append(produced, partition, append, ACKS_ALL, self._now_wall_ms())
+        except OttlaError as error:
+            return self.refused(produced, error.with_traceback(None)) if is_one or error.retriable else None
+        if is_one or not appended.duplicate:
+            return self._count_append(produced, partition, appended, ACKS_ALL, len(data))
+        if produced.done is not None:
+            produced.done.cancel()
+        return None
 
     async def _validate_in_thread(self, caller: Caller, request: PartitionBatches) -> ValidatedBatches | None:
         validate = self._slow_validation(caller, request) if may_take_long(request.batches) else None
@@ -270,25 +334,36 @@ class ProduceService:
             if validated is None and abs(machine_ms - wall_ms) >= SKEW_MAX_MS:
                 validated = validate_by_either_clock(request.batches, partition.log.config, wall_ms, machine_ms)
             batches = request.batches if validated is None else validated
-            appended: Appended = partition.append_as_leader(
-                batches if transaction is None else _in_transaction(transaction, partition, request, batches),
-                acks_all=acks == ACKS_ALL,
-                now_wall_ms=wall_ms,
-                now_ms=self._now_ms(),
+            append = (
+                batches if transaction is None else _in_transaction(transaction, partition, request.batches, batches)
             )
-            produced.sync = self._request_flush(partition)
-            # In Kafka, the only replica shows a record as soon as it has acknowledged it, and tests rely on that.
-            if acks == ACKS_ALL or (acks == ACKS_LEADER and len(partition.leader().replicas) == 1):
-                produced.done = partition.committed(appended)
+            appended = self._append(produced, partition, append, acks, wall_ms)
         except (OutOfOrderSequenceError, UnfamiliarProducerError) as error:
-            return self._refused(produced, self._gap_error(error, partition, sequences, transaction))
+            return self.refused(produced, self._gap_error(error, partition, sequences, transaction))
         except OttlaError as error:
-            return self._refused(produced, error)
-        counters = self.traffic.served(request.topic)
+            return self.refused(produced, error)
+        return self._count_append(produced, partition, appended, acks, len(request.batches))
+
+    def _append(
+        self, produced: Produced, partition: Partition, batches: LeaderAppend, acks: int, wall_ms: int
+    ) -> Appended:
+        appended = partition.append_as_leader(
+            batches, acks_all=acks == ACKS_ALL, now_wall_ms=wall_ms, now_ms=self._now_ms()
+        )
+        produced.sync = self._request_flush(partition)
+        # In Kafka, the only replica shows a record as soon as it has acknowledged it, and tests rely on that.
+        if acks == ACKS_ALL or (acks == ACKS_LEADER and len(partition.leader().replicas) == 1):
+            produced.done = partition.committed(appended)
+        return appended
+
+    def _count_append(
+        self, produced: Produced, partition: Partition, appended: Appended, acks: int, size: int
+    ) -> Produced:
+        counters = self.traffic.served(produced.topic)
         counters.produces += 1
         counters.produces_below_acks_all += acks != ACKS_ALL
         counters.records_in += appended.end_offset - appended.base_offset
-        counters.bytes_in += len(request.batches)
+        counters.bytes_in += size
         produced.appended_ns = perf_counter_ns()
         produced.name = partition.name
         produced.base_offset = appended.base_offset
@@ -327,7 +402,8 @@ class ProduceService:
         self._require_open(partition)
         return partition
 
-    def _refused(self, produced: Produced, error: OttlaError) -> Produced:
+    def refused(self, produced: Produced, error: OttlaError) -> Produced:
+        """Let batches fail before their append, and count that."""
         produced.set_error(error)
         counters = self.traffic.refused(produced.topic)
         counters.produces += 1
@@ -344,25 +420,17 @@ class ProduceService:
 
         The errors are counted in `traffic`.
         """
-        waiting = [result.done for result in results if result.done is not None]
-        if not waiting:
-            return
-        # One wait for all: a timeout and a shield for each would cost the hot path an iteration of the event loop.
-        await wait_for_futures(waiting, timeout_s=timeout_s)
-        for result in results:
-            if result.done is not None:
-                _set_outcome(result, timeout_s, traffic)
+        ended = asyncio.get_running_loop().create_future()
+        call_when_replicated(results, timeout_s, lambda: None if ended.done() else ended.set_result(None), traffic)
+        await ended
 
 
 def _in_transaction(
-    transaction: ProducerTransaction,
-    partition: Partition,
-    request: PartitionBatches,
-    batches: Buffer | ValidatedBatches,
+    transaction: ProducerTransaction, partition: Partition, data: Buffer, batches: Buffer | ValidatedBatches
 ) -> TransactionalAppend:
     """Return the batches for the log. Raises the errors of `ProducerTransaction.check`."""
     partition.leader()
-    header = parse_header(request.batches)
+    header = parse_header(data)
     producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
     if header.is_transactional:
         transaction.check(partition, producer)
@@ -383,7 +451,7 @@ def _earlier_batch_failed(partition: Partition) -> EarlierBatchFailedError:
 def call_when_replicated(
     results: Sequence[Produced], timeout_s: float, finished: Callable[[], None], traffic: TrafficCounters | None = None
 ) -> None:
-    """Do the same as `ProduceService.wait_for_replicas` without a task; `finished` is called once."""
+    """Call `finished` once, when `ProduceService.wait_for_replicas` would return."""
     waiting = [result.done for result in results if result.done is not None and not result.done.done()]
     remaining = len(waiting)
 
@@ -420,8 +488,8 @@ def _set_outcome(produced: Produced, waited_s: float, traffic: TrafficCounters |
     """Set the result of one partition after the wait."""
     done = produced.done
     assert done is not None
-    if not done.done():
-        done.cancel()
+    # Requests that share a write share its future, so the shortest timeout ends them all.
+    if done.cancel() or done.cancelled():
         error: BaseException | None = ReplicasTimedOutError(
             f"{produced.name}: the in-sync replicas did not confirm within {waited_s:.1f} s; the records may still be "
             f"committed, an idempotent producer can safely send them again"

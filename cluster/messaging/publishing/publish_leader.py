@@ -3,10 +3,12 @@
 A round costs a sync of three disks and a frame to and from each follower, several times the cost of a request. So the
 requests that arrive during a round, from any node, form the next one, which has one write for each partition. A request
 that comes alone does not wait. Databases call this group commit.
+
+A write is appended as a whole or not at all, and the log finds repeated requests only while it appends. So when it does
+not take a write as new, the batches are written again one at a time, and each gets its own answer.
 """
 
 import asyncio
-from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -15,27 +17,21 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, PublishNotConfirmedError
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.produce import (
-    ACKS_ALL,
-    PartitionBatches,
-    Produced,
-    ProduceService,
-    PublishedBatches,
-    call_when_replicated,
-)
+from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.waiting import fail
-from ottla.records.batch import compression_and_count, parse_header
-from ottla.storage.producers.request_ids import FIRST_ID
+from ottla.storage.validated_batches import ValidatedBatches
 
 FULL_ROUND_BYTES, FULL_ROUND_BATCHES = 1 << 20, 250
 """A round of this size begins at once: it would gain little by growing, and it runs without yielding."""
@@ -62,13 +58,16 @@ PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
 """Sent to the leader of a partition."""
 
 
-class _Request(NamedTuple):
-    """A request in a round."""
+_Result = tuple[Produced, int]
+"""A batch's write, and the number of records before the batch in it."""
 
-    sent: PublishBatches
-    received_ns: int
-    reply: asyncio.Future[CommittedBatches | None]
-    """Its result is None if the batches cannot be written together with others."""
+
+class _Share(NamedTuple):
+    """A request's batches in a write."""
+
+    batches: Sequence[ValidatedBatches]
+    written: asyncio.Future[list[_Result]]
+    """Empty if the batches must be written one at a time."""
 
 
 class PublishLeader:
@@ -78,34 +77,89 @@ class PublishLeader:
     commit holds up the others hardly longer than one that can.
     """
 
-    def __init__(self, produce: ProduceService, transactions: TransactionService) -> None:
+    def __init__(self, produce: ProduceService, transactions: TransactionService, pace: Pace) -> None:
+        self.pace = pace
         self._transactions = transactions
         self._produce = produce
-        self._waiting: list[_Request] = []
+        self._waiting: dict[Partition, list[_Share]] = {}
         self._waiting_bytes = self._waiting_batches = 0
         self._round_begun: asyncio.Event | None = None
         """For those who wait in `next_round`."""
         self._round = 0
         self._round_end: asyncio.Handle | None = None
         """Begins the next round. None while there is no round and no request."""
-        self._commit_s = 0.0
+        self._commit_s = self._next_round_s = 0.0
 
     async def handle_rpc(self, sent: PublishBatches) -> CommittedBatches:
         """Append the batches that are not refused, and wait for their commit."""
-        received_ns, size = perf_counter_ns(), sum(map(len, sent.batches))
-        if sent.transactional_id is None and 0 < size <= FULL_ROUND_BYTES:
-            loop = asyncio.get_running_loop()
-            self._waiting.append(request := _Request(sent, received_ns, loop.create_future()))
-            self._waiting_bytes += size
-            self._waiting_batches += len(sent.batches)
-            if self._waiting_bytes >= FULL_ROUND_BYTES or self._waiting_batches >= FULL_ROUND_BATCHES:
-                self._begin_round()
-            elif self._round_end is None:
-                # The other requests of the same frame arrive in this iteration of the loop.
-                self._round_end = loop.call_soon(self._begin_round)
-            if (reply := await request.reply) is not None:
-                return reply
-        return await self._commit_in_turn(sent, received_ns)
+        received_ns, produce, timeout_s = perf_counter_ns(), self._produce, sent.timeout_ms / 1000
+        deadline_s = asyncio.get_running_loop().time() + timeout_s
+        transaction = None
+        if sent.transactional_id is not None:
+            transaction = self._transactions.publish_transaction(sent.transactional_id)
+        first = PartitionBatches(sent.topic, sent.partition, sent.batches[0] if sent.batches else b"", sent.topic_id)
+        try:
+            partition = await produce.open_for_publish(sent.caller, first, transaction)
+        except OttlaError as error:
+            produce.refused(Produced(sent.topic, sent.partition), error.with_traceback(None))
+            return CommittedBatches.of([Refusal.of(error)] * len(sent.batches))
+        results = await self._append(sent, partition, transaction, deadline_s)
+        writes = list({id(write): write for write, _ in results}.values())
+        await produce.wait_for_replicas(writes, timeout_s, produce.traffic)
+        produce.slow_requests.note_answered("Publish", sent.caller, writes, received_ns, perf_counter_ns())
+        return CommittedBatches.of(
+            [Refusal.of(write.error) if write.error else write.base_offset + before for write, before in results]
+        )
+
+    async def _append(
+        self, sent: PublishBatches, partition: Partition, transaction: ProducerTransaction | None, deadline_s: float
+    ) -> list[_Result]:
+        """Append the batches in order. Stop at a retriable refusal: that batch is sent again and must come first.
+
+        Also stop at the deadline, because the sender repeats its request soon after it. A slow leader would otherwise
+        work on ever more repeats of the same batches, and hold them all in memory.
+        """
+        loop, yield_budget = asyncio.get_running_loop(), YieldBudget()
+        valid, invalid = await self._produce.validate_each(partition, sent.batches, yield_budget, deadline_s)
+        results: list[_Result] = []
+        refused: dict[int, Produced] = {}
+        shares_round = transaction is None and not invalid
+        while (index := len(results)) < len(sent.batches):
+            if index and loop.time() >= deadline_s:
+                reason = f"its leader has appended only {index} of {len(sent.batches)} batches in time"
+                return [*results, (Produced(sent.topic, sent.partition, PublishNotConfirmedError(reason)), 0)]
+            if refusal := refused.get(sent.orders[index]) or invalid.get(index):
+                results.append((refusal, 0))
+            else:
+                share = _Share(list(valid.values()) if shares_round else [valid[index]], loop.create_future())
+                if shares_round:
+                    self._join_round(partition, share)
+                else:
+                    await yield_budget.pause()
+                    self._write(partition, [share], transaction)
+                shares_round = False
+                if not (written := await share.written):
+                    continue
+                results += written
+            write = results[-1][0]
+            if write.duplicate:
+                write.error = await _difference(partition, write.base_offset, sent.batches[index])
+            if write.error is not None:
+                if write.error.retriable:
+                    break
+                refused[sent.orders[index]] = Produced(sent.topic, sent.partition, write.error)
+        return results
+
+    def _join_round(self, partition: Partition, share: _Share) -> None:
+        self._waiting.setdefault(partition, []).append(share)
+        self._waiting_batches += len(share.batches)
+        for batch in share.batches:
+            self._waiting_bytes += len(batch.data)
+        if self._waiting_bytes >= FULL_ROUND_BYTES or self._waiting_batches >= FULL_ROUND_BATCHES:
+            self._begin_round()
+        elif self._round_end is None:
+            # The other requests of the same frame arrive in this iteration of the loop.
+            self._round_end = asyncio.get_running_loop().call_soon(self._begin_round)
 
     @asynccontextmanager
     async def next_round(self) -> AsyncIterator[Callable[[list[Produced]], None]]:
@@ -132,13 +186,17 @@ class PublishLeader:
 
     def _limit_round(self) -> None:
         if self._round_end is None:
-            limit_s = min(2 * self._commit_s, MAX_ROUND_S)
-            self._round_end = asyncio.get_running_loop().call_later(limit_s, self._begin_round)
+            loop, limit_s = asyncio.get_running_loop(), min(2 * self._commit_s, MAX_ROUND_S, self.pace.answer_wait_s)
+            self._round_end = loop.call_at(max(loop.time() + limit_s, self._next_round_s), self._begin_round)
 
     def _end_round(self, round_number: int) -> None:
         if round_number == self._round and self._round_end is not None:
             self._round_end.cancel()
-            self._round_end = asyncio.get_running_loop().call_soon(self._begin_round)
+            loop = asyncio.get_running_loop()
+            if loop.time() < self._next_round_s:
+                self._round_end = loop.call_at(self._next_round_s, self._begin_round)
+            else:
+                self._round_end = loop.call_soon(self._begin_round)
 
     def _begin_round(self) -> None:
         if self._round_end is not None:
@@ -148,134 +206,49 @@ class PublishLeader:
         if self._round_begun is not None:
             self._round_begun.set()
             self._round_begun = None
-        requests, self._waiting, self._waiting_bytes, self._waiting_batches = self._waiting, [], 0, 0
-        by_partition = defaultdict[tuple[str, int], list[_Request]](list)
-        for request in requests:
-            if not request.reply.cancelled():
-                by_partition[request.sent.topic, request.sent.partition].append(request)
-        for requests in by_partition.values():
+        if not self._waiting:
+            return
+        now_s = asyncio.get_running_loop().time()
+        self._next_round_s = now_s + self.pace.pause_after(self._waiting_batches)
+        waiting, self._waiting, self._waiting_bytes, self._waiting_batches = self._waiting, {}, 0, 0
+        for partition, shares in waiting.items():
             try:
-                self._write(requests)
+                write = self._write(partition, shares)
             except Exception as error:  # noqa: BLE001 - a bug; `handle_rpc` raises it, and only these requests fail
-                for request in requests:
-                    fail(request.reply, error)
+                for share in shares:
+                    fail(share.written, error)
+                continue
+            if write is not None and write.done is not None and not write.duplicate:
+                self._limit_round()
+                write.done.add_done_callback(partial(self._note_commit, self._round, now_s))
 
-    def _write(self, requests: list[_Request]) -> None:
-        """Append one partition's new batches with one write. Other requests go in turn, to get their own errors."""
-        request_ids: set[int] = set()
-        joined = []
-        for request in requests:
-            if self._may_join(request.sent, request_ids):
-                joined.append(request)
-            else:
-                request.reply.set_result(None)
-        if not joined:
-            return
-        first, batches = joined[0].sent, b"".join([batch for request in joined for batch in request.sent.batches])
-        append, produce = (PublishedBatches(first.topic, first.partition, batches),), self._produce
-        results = (
-            [] if produce.needs_steps(first.caller, append) else produce.append_records(first.caller, append, ACKS_ALL)
-        )
-        if not results or results[0].error is not None:
-            for request in joined:
-                request.reply.set_result(None)
-            return
-        assert not results[0].duplicate
-        self._limit_round()
-        timeout_s = min(request.sent.timeout_ms for request in joined) / 1000
-        on_end = partial(self._answer, joined, results[0], self._round, asyncio.get_running_loop().time())
-        call_when_replicated(results, timeout_s, on_end, produce.traffic)
-
-    def _may_join(self, sent: PublishBatches, request_ids: set[int]) -> bool:
-        """Return whether the caller may append and repeats no request. Adds its ids to those of the round."""
-        try:
-            partition = self._produce.partition(
-                sent.caller, PartitionBatches(sent.topic, sent.partition, b"", sent.topic_id)
-            )
-            partition.require_writable(acks_all=True)
-            new_ids = {parse_header(batch).producer_id for batch in sent.batches}
-        except OttlaError:
-            # The append in turn reports it.
-            return False
-        is_unique = len(new_ids) == len(sent.batches) and request_ids.isdisjoint(new_ids)
-        request_ids |= new_ids
-        return is_unique and min(new_ids) >= FIRST_ID and not any(map(partition.log.has_request, new_ids))
-
-    def _answer(self, requests: list[_Request], result: Produced, round_number: int, began_s: float) -> None:
-        """Answer the requests of one write, which has been committed or has failed."""
-        loop = asyncio.get_running_loop()
-        offset, now_ns = result.base_offset, perf_counter_ns()
-        for sent, received_ns, reply in requests:
-            offsets = []
-            for batch in sent.batches:
-                offsets.append(offset)
-                offset += compression_and_count(batch)[1]
-            self._produce.slow_requests.note_answered("Publish", sent.caller, [result], received_ns, now_ns)
-            if not reply.cancelled():
-                error = result.error
-                reply.set_result(
-                    CommittedBatches(offsets) if error is None else CommittedBatches([], Refusal.of(error))
-                )
-        if result.error is None:
-            self._commit_s = loop.time() - began_s
+    def _note_commit(self, round_number: int, began_s: float, done: "asyncio.Future[None]") -> None:
+        if not done.cancelled() and done.exception() is None:
+            self._commit_s = asyncio.get_running_loop().time() - began_s
         self._end_round(round_number)
 
-    async def _commit_in_turn(self, sent: PublishBatches, received_ns: int) -> CommittedBatches:
-        results = await self._append_in_turn(sent)
-        await self._produce.wait_for_replicas(results, sent.timeout_ms / 1000, self._produce.traffic)
-        self._produce.slow_requests.note_answered("Publish", sent.caller, results, received_ns, perf_counter_ns())
-        return CommittedBatches.of(
-            result.base_offset if result.error is None else Refusal.of(result.error) for result in results
-        )
-
-    async def _append_in_turn(self, sent: PublishBatches) -> list[Produced]:
-        """Append the batches one by one. Stop at a retriable refusal: that batch is sent again and must come first.
-
-        Also stop at the timeout, because the sender repeats its request soon after it. A slow leader would otherwise
-        work on ever more repeats of the same batches, and hold them all in memory.
-        """
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + sent.timeout_ms / 1000
-        results: list[Produced] = []
-        refused: dict[int, Produced] = {}
-        yield_budget, transaction = YieldBudget(), None
-        if sent.transactional_id is not None:
-            transaction = self._transactions.publish_transaction(sent.transactional_id)
-        for batch, order in zip(sent.batches, sent.orders, strict=True):
-            if order in refused:
-                results.append(refused[order])
-                continue
-            if results and loop.time() >= deadline_s:
-                reason = f"its leader has appended only {len(results)} of {len(sent.batches)} batches in time"
-                results.append(_refused(sent, PublishNotConfirmedError(reason)))
-                break
-            results.append(result := await self._append(sent, batch, transaction))
-            if result.duplicate:
-                repeated = PartitionBatches(sent.topic, sent.partition, batch)
-                result.error = await self._difference(sent.caller, repeated, result.base_offset)
-            if result.error is not None:
-                if result.error.retriable:
-                    break
-                refused[order] = _refused(sent, result.error)
-            await yield_budget.pause()
-        return results
-
-    async def _append(self, sent: PublishBatches, batch: bytes, transaction: ProducerTransaction | None) -> Produced:
-        requests = (PublishedBatches(sent.topic, sent.partition, batch, sent.topic_id),)
-        if self._produce.needs_steps(sent.caller, requests, transaction):
-            steps = self._produce.append_records_in_steps(sent.caller, requests, ACKS_ALL, transaction=transaction)
-            return (await steps)[0]
-        return self._produce.append_records(sent.caller, requests, ACKS_ALL, transaction=transaction)[0]
-
-    async def _difference(self, caller: Caller, sent: PartitionBatches, offset: int) -> OttlaError | None:
-        try:
-            await check_repeat(self._produce.partition(caller, sent), offset, bytes(sent.batches))
-        except OttlaError as error:
-            return error
-        return None
+    def _write(
+        self, partition: Partition, shares: list[_Share], transaction: ProducerTransaction | None = None
+    ) -> Produced | None:
+        """Append the batches of all requests that still wait, and tell them. Returns what they were told."""
+        shares = [share for share in shares if not share.written.cancelled()]
+        batches = [batch for share in shares for batch in share.batches]
+        write = self._produce.append_published(partition, batches, transaction) if batches else None
+        before = 0
+        for share in shares:
+            results: list[_Result] = []
+            if write is not None:
+                for batch in share.batches:
+                    results.append((write, before))
+                    for _, header in batch.batches:
+                        before += header.records_count
+            share.written.set_result(results)
+        return write
 
 
-def _refused(sent: PublishBatches, error: OttlaError) -> Produced:
-    result = Produced(sent.topic, sent.partition)
-    result.error = error
-    return result
+async def _difference(partition: Partition, offset: int, batch: bytes) -> OttlaError | None:
+    try:
+        await check_repeat(partition, offset, batch)
+    except OttlaError as error:
+        return error
+    return None

@@ -4,7 +4,7 @@ Each batch carries its request id (storage/producers/request_ids). So after a lo
 same leader, to the next one, and by the client to another node.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.errors import NotCaughtUpError
@@ -18,12 +18,11 @@ from ottla.cluster.messaging.publishing.rounds import (
     PublishOrder,
     PublishRounds,
 )
-from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
-from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.wording import counted
 from ottla.errors import OttlaError
@@ -57,10 +56,10 @@ class PublishService:
         settings: TopicSettings,
     ) -> None:
         """`leader` handles the partitions that this node leads."""
-        self.rounds = PublishRounds()
+        self.rounds = PublishRounds(leader.pace)
         self._node_id = node_id
         self._settings = settings
-        self._leaders = peers.register(PUBLISH, leader, PartitionLeaderLocator(metadata_view))
+        self._leaders = peers.register(PUBLISH, leader)
         self._metadata_view = metadata_view
         self._authorizer = authorizer
 
@@ -73,12 +72,14 @@ class PublishService:
         check_not_internal(topic)
         self._authorizer.authorize(caller, "Publish", TOPIC, topic)
         # The topic or the partition may have just been created.
-        if self._metadata_view.image.partition(topic, chosen) is None and not await self._metadata_view.catch_up():
-            raise NotCaughtUpError(
-                f"node {self._node_id} does not know partition {chosen} of topic {topic!r} and cannot reach a "
-                "controller: try another node"
-            )
         topic_image = self._metadata_view.image.topics_by_name.get(topic)
+        if topic_image is None or chosen not in topic_image.partitions:
+            if not await self._metadata_view.catch_up():
+                raise NotCaughtUpError(
+                    f"node {self._node_id} does not know partition {chosen} of topic {topic!r} and cannot reach a "
+                    "controller: try another node"
+                )
+            topic_image = self._metadata_view.image.topics_by_name.get(topic)
         if topic_image is None:
             raise UnknownTopicError(f"there is no topic {topic!r}: `ottla topics create {topic}` creates it")
         return (original and topic_image.original_partitions) or len(topic_image.partitions)
@@ -126,8 +127,8 @@ class PublishService:
         transactional_id: str | None = None,
     ) -> Published:
         """Return when all batches are committed, when one is refused permanently, or when the time is over."""
-        destination, order = _PartitionLeader(self, caller, topic, partition, transactional_id), PublishOrder()
-        offsets: list[int] = []
+        destination = _PartitionLeader(self._leaders, self._metadata_view, caller, topic, partition, transactional_id)
+        order, offsets = PublishOrder(), list[int]()
         try:
             for outcome in [self.rounds.submit(destination, batch, len(batch), max_wait_s, order) for batch in batches]:
                 result = await outcome
@@ -152,22 +153,15 @@ class PublishService:
 
         With `topic_id`, a topic that has another id refuses it.
         """
-        return self.rounds.submit(
-            _PartitionLeader(self, caller, topic, partition, topic_id=topic_id), batch, len(batch), max_wait_s, order
-        )
-
-    async def send(self, sent: PublishBatches, timeout_s: float) -> CommittedBatches:
-        """Send the batches once, to the leader known here.
-
-        Raises PeerGoneError, UnknownTopicError, PeerRequestTooLargeError.
-        """
-        return await self._leaders.call_target_once(sent, timeout_s)
+        destination = _PartitionLeader(self._leaders, self._metadata_view, caller, topic, partition, None, topic_id)
+        return self.rounds.submit(destination, batch, len(batch), max_wait_s, order)
 
 
 class _PartitionLeader(NamedTuple):
     """The leader of a partition as a `Destination`. It checks the caller's rights, so each caller has its own."""
 
-    service: PublishService
+    leaders: RpcEndpoint[PublishBatches, CommittedBatches]
+    metadata_view: MetadataView
     caller: Caller
     topic: str
     partition: int
@@ -186,9 +180,11 @@ class _PartitionLeader(NamedTuple):
         registration = image.partition(self.topic, self.partition)
         return None if registration is None else registration.leader
 
-    async def attempt(self, batches: Sequence[bytes], orders: Sequence[int], timeout_s: float) -> CommittedBatches:
+    def attempt(self, batches: Sequence[bytes], orders: Sequence[int], timeout_s: float) -> Awaitable[CommittedBatches]:
+        if (leader := self.leader_in(self.metadata_view.image)) is None:
+            raise UnknownTopicError(f"{self.name} no longer exists")
         wait_ms = int(LEADER_SHARE * timeout_s * 1000)
         sent = PublishBatches(
             self.caller, self.topic, self.partition, wait_ms, batches, self.transactional_id, self.topic_id, orders
         )
-        return await self.service.send(sent, timeout_s)
+        return self.leaders.call(leader, sent, timeout_s)

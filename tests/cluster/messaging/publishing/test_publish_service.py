@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.publish_leader import PublishBatches, PublishLeader
@@ -59,7 +60,7 @@ def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
             raise refusals.pop()
         return partition
 
-    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock(), Pace())
     first = simulate(leader.handle_rpc(sent("one", "two")))
     assert first.offsets == []
     assert first.refusal is not None
@@ -69,7 +70,7 @@ def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
 
 async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
     first, other = (
         PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)], orders=[0])
         for value in (b"one", b"two")
@@ -85,7 +86,7 @@ async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
 
 async def test_a_refusal_stops_only_the_batches_of_its_order() -> None:
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
     partition.on_append.add(lambda: flush(partition))
     first, *later = sent("a", "b", "c", "d").batches
     reused = batch(b"other", producer_id=id_of("a"), base_sequence=0)
@@ -109,7 +110,7 @@ async def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
     """An appended record is not committed yet: it can be lost with the leader after its offset was returned."""
 
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
     async with asyncio.TaskGroup() as tasks:
         both = [tasks.create_task(leader.handle_rpc(sent("one"))) for _ in range(2)]
         await asyncio.sleep(0.01)
@@ -121,7 +122,7 @@ async def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
 
 def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
     found = simulate(leader.handle_rpc(sent("one", "two")))
     assert found.offsets == []
     assert found.refusal is not None
@@ -131,19 +132,20 @@ def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
 async def test_a_slow_leader_stops_at_the_timeout_and_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     """The sender repeats its request after the timeout. A leader that went on would hold all repeats in memory."""
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
     partition.on_append.add(lambda: flush(partition))
     monkeypatch.setattr(YieldBudget, "pause", lambda _self: asyncio.sleep(0.06))
     await leader.handle_rpc(sent("a"))
     committed = await leader.handle_rpc(sent("a", "b", "c", "d"))
-    assert committed.offsets == [0, 1]
+    assert committed.offsets == [0]
     assert committed.refusal is not None
     assert committed.refusal.retriable
-    assert await leader.handle_rpc(sent("c", "d")) == CommittedBatches([2, 3])
+    assert (await leader.handle_rpc(sent("b", "c", "d"))).offsets == [1, 2]
+    assert await leader.handle_rpc(sent("d")) == CommittedBatches([3])
     assert values_of(partition.log) == [b"a", b"b", b"c", b"d"]
 
 
-def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent() -> None:
+async def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent() -> None:
     """The receiving node refuses them, but first checks whether the limit was just raised."""
 
     class Admin:
@@ -161,18 +163,18 @@ def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent()
     admin: Any = Admin()
     nobody: Any = None
     peers = PeerRpc(1, nobody, nobody, lambda *_: ())
-    handler = PublishService(1, nobody, admin, peers, nobody, TopicSettings(1, {}))
-    simulate(handler.check_size("t", bytes(1000)))
+    handler = PublishService(1, Mock(), admin, peers, nobody, TopicSettings(1, {}))
+    await handler.check_size("t", bytes(1000))
     assert admin.asked == 0
-    simulate(handler.check_size("t", bytes(2_000_000)))
+    await handler.check_size("t", bytes(2_000_000))
     assert admin.asked == 1
     with pytest.raises(BatchTooLargeError, match=r"4000000 bytes.* is 3000000"):
-        simulate(handler.check_size("t", bytes(4_000_000)))
+        await handler.check_size("t", bytes(4_000_000))
 
 
 async def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -> None:
     partition, writes = leading(), Mock()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
     partition.on_append.add(writes)
     partition.on_append.add(lambda: flush(partition))
     batches = [batch(*[b"v"] * count, producer_id=id_of(str(count)), base_sequence=0) for count in range(1, 9)]
@@ -185,7 +187,7 @@ async def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -
 
 async def test_the_requests_of_all_callers_that_arrive_during_a_commit_share_the_next_write() -> None:
     loop, partition, writes = asyncio.get_running_loop(), leading(), Mock()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
     partition.on_append.add(writes)
     partition.on_append.add(partial(flush_later, partition))
 
@@ -205,7 +207,7 @@ async def test_the_requests_of_all_callers_that_arrive_during_a_commit_share_the
 async def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at_most() -> None:
     loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
     lead(stuck, 1)
-    leader = PublishLeader(ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock()), Mock(), Pace())
     healthy.on_append.add(partial(flush_later, healthy))
     await leader.handle_rpc(sent("first"))
     never = asyncio.create_task(leader.handle_rpc(replace(sent("never"), partition=1)))
@@ -223,7 +225,7 @@ async def test_a_conditional_publish_that_times_out_or_scans_does_not_lengthen_l
     loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
     lead(stuck, 1)
     produce = ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock())
-    leader = PublishLeader(produce, Mock())
+    leader = PublishLeader(produce, Mock(), Pace())
     healthy.on_append.add(partial(flush_later, healthy))
     await leader.handle_rpc(sent("first"))
 
@@ -249,7 +251,7 @@ async def test_a_conditional_publish_that_times_out_or_scans_does_not_lengthen_l
 async def test_a_bug_in_a_round_fails_its_requests_but_not_later_ones() -> None:
     partition = leading()
     find = Mock(side_effect=[KeyError("bug"), *[partition] * 10])
-    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock())
+    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock(), Pace())
     partition.on_append.add(lambda: flush(partition))
     with pytest.raises(KeyError):
         await leader.handle_rpc(sent("one"))

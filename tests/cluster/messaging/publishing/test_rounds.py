@@ -1,14 +1,18 @@
 """Batches share rounds, and each keeps its own outcome, deadline and order."""
 
 import asyncio
+import random
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import pairwise
 
 import pytest
 
+from ottla.cluster.event_loop.pace import MIN_SYNC_S, Pace
 from ottla.cluster.messaging.publishing.rounds import (
     ATTEMPT_S,
     LEADER_SHARE,
     MAX_ATTEMPT_AFTER_SILENCE_S,
+    MAX_ATTEMPTS,
     ROUND_BATCHES,
     CommittedBatches,
     Outcome,
@@ -35,6 +39,7 @@ class Leader:
     def __init__(self, rounds: PublishRounds) -> None:
         self._rounds = rounds
         self.attempts: list[list[str]] = []
+        self.times_s: list[float] = []
         self.log: list[str] = []
         self.failures = 0
         self.hangs = self.is_replaced = self.refuses_attempts = False
@@ -48,6 +53,7 @@ class Leader:
 
     async def attempt(self, batches: Sequence[str], orders: Sequence[int], timeout_s: float) -> CommittedBatches:
         self.attempts.append(list(batches))
+        self.times_s.append(asyncio.get_running_loop().time())
         if self.refuses_attempts:
             raise BatchTooLargeError(batches[0])
         if self.hangs:
@@ -70,7 +76,7 @@ class Leader:
 
 def with_rounds(test: Callable[[PublishRounds], Awaitable[None]]) -> Callable[[], None]:
     async def run() -> None:
-        rounds = PublishRounds()
+        rounds = PublishRounds(Pace())
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(rounds.run_rounds())
             await asyncio.sleep(0)
@@ -178,17 +184,91 @@ async def test_a_hanging_leader_delays_no_other_and_each_batch_has_its_own_deadl
     assert isinstance(hurried.result(), PublishNotConfirmedError)
     hanging.hangs = False
     hanging.is_replaced = True
-    rounds.abandon_old_leaders(OLD_IMAGE, NEW_IMAGE)
+    rounds.metadata_changed(OLD_IMAGE, NEW_IMAGE)
     assert await seconds_of(patient) < 0.05
     assert hanging.log == ["a"]
 
 
 @pytest.mark.virtual_time
 async def test_a_node_that_stops_fails_what_waits() -> None:
-    rounds = PublishRounds()
+    rounds = PublishRounds(Pace())
     leader, running = Leader(rounds), asyncio.create_task(rounds.run_rounds())
     await asyncio.sleep(0)
     before = leader.submit("a")
     running.cancel()
     assert isinstance(await before, PublishNotConfirmedError)
     assert isinstance(await leader.submit("b"), PublishNotConfirmedError)
+
+
+@with_rounds
+async def test_retries_back_off_to_half_a_second_until_the_metadata_changes(rounds: PublishRounds) -> None:
+    leader = Leader(rounds)
+    leader.failures, outcome = 1000, leader.submit("a")
+    await asyncio.sleep(10)
+    pauses_s = [round(later - sooner - COMMIT_S, 6) for sooner, later in pairwise(leader.times_s)]
+    assert (pauses_s[0], pauses_s[-1], sorted(pauses_s)) == (0.02, 0.5, pauses_s)
+    assert len(pauses_s) < 30
+    # The new leader may learn of the change a little later.
+    leader.failures = 2
+    rounds.metadata_changed(OLD_IMAGE, NEW_IMAGE)
+    assert await seconds_of(outcome) < 0.12
+    assert await seconds_of(leader.submit("b")) == pytest.approx(COMMIT_S)
+
+
+def distant_leader(rounds: PublishRounds) -> Leader:
+    leader = Leader(rounds)
+    rounds._pace.round_trip_s = leader.commit_s = 0.1
+    return leader
+
+
+@with_rounds
+async def test_attempts_for_a_distant_leader_overlap_unless_they_have_the_same_order(rounds: PublishRounds) -> None:
+    leader, order = distant_leader(rounds), PublishOrder()
+    outcomes = [leader.submit("s1", order=order)]
+    await asyncio.sleep(0.001)
+    outcomes += [leader.submit("s2", order=order), leader.submit("a"), leader.submit("s3", order=order)]
+    await asyncio.gather(*outcomes)
+    assert leader.attempts == [["s1"], ["a"], ["s2", "s3"]]
+    assert [time_s - leader.times_s[0] for time_s in leader.times_s] == pytest.approx([0, MIN_SYNC_S, 0.1])
+
+
+@with_rounds
+async def test_a_distant_destination_has_one_attempt_at_a_time_after_a_refusal(rounds: PublishRounds) -> None:
+    leader, outcomes = distant_leader(rounds), []
+    leader.failures = 13
+    for number in range(100):
+        outcomes.append(leader.submit(str(number)))
+        await asyncio.sleep(0.0101)
+    await asyncio.gather(*outcomes)
+    gaps_s = [later - sooner for sooner, later in pairwise(leader.times_s)]
+    assert [gap_s >= leader.commit_s for gap_s in gaps_s[:15]] == [False] * 9 + [True] * 5 + [False]
+    assert sorted(map(int, leader.log)) == [*range(100)]
+
+
+@with_rounds
+async def test_a_distant_leader_that_hangs_gets_a_limited_number_of_attempts(rounds: PublishRounds) -> None:
+    leader = distant_leader(rounds)
+    leader.hangs = True
+    for _ in range(90):
+        leader.submit("a")
+        await asyncio.sleep(0.01)
+    assert len(leader.attempts) == MAX_ATTEMPTS
+
+
+@with_rounds
+async def test_each_order_keeps_its_batches_in_sequence_whatever_fails_at_a_distance(rounds: PublishRounds) -> None:
+    for seed in range(20):
+        rng, leader, outcomes = random.Random(seed), distant_leader(rounds), []
+        leader.is_replaced, orders = True, {name: PublishOrder() for name in "abc"}
+        for number in range(200):
+            name = rng.choice("abcx")
+            outcomes.append(leader.submit(f"{name}{number:03}", order=orders.get(name)))
+            leader.commit_s, leader.failures = rng.uniform(0.02, 0.2), rng.random() < 0.05
+            if rng.random() < 0.02:
+                rounds.metadata_changed(OLD_IMAGE, NEW_IMAGE)
+            await asyncio.sleep(rng.expovariate(100))
+        assert sorted(await asyncio.gather(*outcomes)) == [*range(200)]
+        for name in orders:
+            stored = [batch for batch in leader.log if batch[0] == name]
+            assert stored == sorted(stored)
+    assert not rounds._queues

@@ -1,0 +1,39 @@
+"""A node pauses between rounds only while it is short of CPU, and overlaps them only between distant nodes."""
+
+import asyncio
+import math
+from unittest.mock import patch
+
+import pytest
+
+from ottla.cluster.event_loop.pace import MAX_PAUSE_S, MIN_SYNC_S, PROBE_S, STALE_S, Pace
+
+
+async def run_rounds(pace, late_s):
+    loop = asyncio.get_running_loop()
+    call_at = loop.call_at
+    for _ in range(100):
+        with patch.object(loop, "call_at", lambda when_s, callback: call_at(when_s + late_s, callback)):
+            pace.pause_after(100)
+        await asyncio.sleep(2 * PROBE_S + late_s)
+
+
+@pytest.mark.virtual_time
+async def test_only_shared_rounds_on_a_late_loop_cause_a_pause():
+    pace = Pace()
+    await run_rounds(pace, late_s=0.001)
+    assert pace.pause_after(100) == 0
+    await run_rounds(pace, late_s=0.1)
+    assert (pace.pause_after(1), pace.pause_after(2)) == (0, MAX_PAUSE_S)
+    await asyncio.sleep(2 * STALE_S)
+    assert pace.pause_after(2) == 0
+
+
+@pytest.mark.parametrize(
+    ("round_trip_s", "sync_s", "wait_s"),
+    [(0.001, 0, math.inf), (0.04, 0, MIN_SYNC_S), (0.04, 0.01, 0.01), (0.04, 0.03, math.inf)],
+)
+def test_a_round_waits_for_one_sync_if_the_answer_takes_much_longer(round_trip_s, sync_s, wait_s):
+    pace = Pace(lambda: sync_s)
+    pace.round_trip_s = round_trip_s
+    assert pace.answer_wait_s == wait_s
