@@ -52,7 +52,8 @@ names, defaults and units. A node with unknown keys or invalid values does not s
 A node reads its settings from the following sources; later ones override earlier ones: defaults, the file given by
 `ottla server --config`, the environment, `--set key=value`. In the environment, `node.id` is `OTTLA_NODE_ID`: add the
 prefix `OTTLA_`, use upper case, and replace `.` with `_`. In a TOML file write `"node.id" = 1`, or use tables
-(`[node]`, then `id = 1`). A file whose name ends with `.properties` has Kafka's format, in UTF-8.
+(`[node]`, then `id = 1`). A file whose name ends with `.properties` has Kafka's format. Both can be
+[saved in the usual ways](platforms.md#text-files).
 
 Every `OTTLA_*` variable must be a setting, except those of Ottla's clients, compose files and tests (such as
 `OTTLA_BOOTSTRAP` and `OTTLA_HOST`) and those that Kubernetes derives from the names of services (such as `OTTLA_PORT`

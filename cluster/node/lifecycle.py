@@ -6,6 +6,7 @@ from ottla.cluster.membership.lineage import LeftBehindError
 from ottla.cluster.membership.old_levels import ask_for_lowest_level
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.peer_service import BrokerPeerService
+from ottla.common.commands import command_line
 from ottla.common.concurrency import run_uncancelled
 from ottla.common.node_log import get_logger
 from ottla.kraft import recovery
@@ -105,11 +106,12 @@ class Lifecycle:
     def _log_ignored_settings(self) -> None:
         static = self._broker.config.static
         for key in ignored_static(self._broker.image, static):
+            command = command_line("ottla cluster configs --set {}", f"{key}={static[key]}")
             log.warning(
                 "setting ignored: the cluster has its own value, set when it was created or later",
                 key=key,
                 here=static[key],
-                to_change_it=f"`ottla cluster configs --set {key}={static[key]}`",
+                to_change_it=f"`{command}`",
             )
 
     async def _check_foreign_voters(self) -> None:

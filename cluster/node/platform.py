@@ -2,7 +2,6 @@
 
 import asyncio
 import resource
-import shlex
 import stat
 import sys
 from collections.abc import Mapping
@@ -15,6 +14,7 @@ from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import PeerNetwork
+from ottla.common.commands import command_line
 from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DataDirectoryError, write_permission_advice
@@ -117,7 +117,7 @@ class HostPlatform:
         if root.stat().st_mode & (stat.S_IROTH | stat.S_IXOTH):
             log.warning(
                 "other users can read the data directory, which holds records and credentials",
-                to_change_it=f"`chmod o-rwx {shlex.quote(log_dir)}`",
+                to_change_it=f"`{command_line('chmod o-rwx {}', log_dir)}`",
             )
         return RealDisk(root)
 

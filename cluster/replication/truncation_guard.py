@@ -9,6 +9,7 @@ import logging
 
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition
+from ottla.common.commands import command_line
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import PartitionRegistration
@@ -87,7 +88,7 @@ class TruncationGuard:
             records=stray.end_offset - stray.start_offset,
             folder=stray.folder,
             reason=reason,
-            to_restore_it=f"ottla stray-logs restore {partition.topic} --append",
+            to_restore_it=command_line("ottla stray-logs restore {} --append", partition.topic),
         )
 
 

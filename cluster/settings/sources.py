@@ -1,5 +1,6 @@
 """Reads the sources of a node's settings: a file, the environment and `--set`. It does not check keys or values."""
 
+import os
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -7,7 +8,8 @@ from typing import Any, NamedTuple
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.settings.listener_overrides import PREFIX, override_in_environment
-from ottla.common.properties import parse_properties
+from ottla.common.properties import read_properties
+from ottla.common.text_files import TextFileError, parse_toml, read_text
 
 ENVIRONMENT_PREFIX = "OTTLA_"
 ENVIRONMENT = "the environment"
@@ -48,16 +50,13 @@ class GivenSetting(NamedTuple):
 
 def from_file(file: Path) -> list[GivenSetting]:
     """Read a TOML file, or Java properties if the name ends with `.properties`. Raises ConfigurationError."""
-    import tomllib
-
+    if not os.path.lexists(file):
+        raise ConfigurationError(f"{file} does not exist; `ottla local init` writes one")
     try:
-        text = file.read_text(encoding="utf-8")
-        table = parse_properties(text) if file.suffix == ".properties" else tomllib.loads(text)
-    except FileNotFoundError:
-        raise ConfigurationError(f"{file} does not exist; `ottla local init` writes one") from None
-    except (OSError, UnicodeDecodeError) as error:
-        raise ConfigurationError(f"{file} cannot be read: {error}") from None
-    except tomllib.TOMLDecodeError as error:
+        table = read_properties(file) if file.suffix == ".properties" else parse_toml(read_text(file))
+    except TextFileError as error:
+        raise ConfigurationError(str(error)) from None
+    except ValueError as error:
         raise ConfigurationError(
             f"{file} cannot be read as TOML: {error}; the name of a file in Kafka's format must end with .properties"
         ) from None

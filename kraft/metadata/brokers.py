@@ -5,6 +5,7 @@ from uuid import UUID
 
 import msgspec
 
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import topic_value
@@ -367,14 +368,14 @@ def _require_others_in_sync(draft: Draft, node_id: int) -> None:
     ]
     if not last:
         return
-    topics = " ".join(sorted({name for name, _ in last})[:TOPICS_SHOWN_MAX])
+    topics = sorted({name for name, _ in last})[:TOPICS_SHOWN_MAX]
     # A partition without a live replica on another broker has no candidate for an election.
     moves = "".join(
-        f"`ottla topics reassign {name} --move-off {node_id}`, "
+        f"`{command_line('ottla topics reassign {} --move-off {}', name, node_id)}`, "
         for name in sorted({name for name, alone in last if alone})[:TOPICS_SHOWN_MAX]
     )
     raise InvalidRequestError(
         f"broker {node_id} is the last one with all acknowledged records of {counted(len(last), 'partition')} "
-        f"({topics}): start it; or, if its disk is lost, accept the loss of its data: {moves}`ottla topics elect "
-        f"--unclean {topics}`"
+        f"({' '.join(topics)}): start it; or, if its disk is lost, accept the loss of its data: {moves}"
+        f"`{command_line('ottla topics elect {} --unclean', topics)}`"
     )

@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from ottla.common.setting_names import intended_key
+from ottla.common.text_files import THOUSANDS, ambiguity
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.object_store.urls import normalized_url
 
@@ -55,6 +56,8 @@ class Definition(Struct, frozen=True):
         if " " in text and (self._choices or self.list_of):
             # Lists may be written with or without spaces.
             text = ",".join(part.strip() for part in text.split(","))
+        if type(self.default) is int and THOUSANDS.fullmatch(text):
+            raise InvalidConfigError(f"{self.key}={text!r}: {ambiguity(text)}")
         if self.lowering(text):
             return self.maximum
         try:

@@ -16,6 +16,7 @@ from ottla.app.subscriptions import HandlerSubscription, subscribed_topics, subs
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.errors import BrokerError
 from ottla.client.records import TopicPartition
+from ottla.common.commands import command_line
 from ottla.common.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode
 from ottla.retries import topic_names
@@ -45,10 +46,10 @@ async def report_missing_topics(group: str, topics: Iterable[str], cluster: Clus
             if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise
             log.warning(
-                "group %s waits for topic %s, which does not exist. `ottla topics create %s` creates it",
+                "group %s waits for topic %s, which does not exist. `%s` creates it",
                 group,
                 topic,
-                topic,
+                command_line("ottla topics create {}", topic),
             )
 
 

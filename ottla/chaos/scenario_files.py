@@ -1,8 +1,6 @@
 """Reads and writes scenarios as TOML."""
 
-import codecs
 import json
-import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +9,7 @@ from msgspec.structs import replace
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.scenario import ChaosScenario
+from ottla.common.text_files import TextFileError, parse_toml, read_text
 
 BUILT_IN = {path.stem: path for path in sorted(Path(__file__).with_name("scenarios").glob("*.toml"))}
 
@@ -25,9 +24,10 @@ def load_scenario(name: str, **overrides: object) -> ChaosScenario:
         raise ChaosError(
             f"there is no scenario {name!r}: give the path of a TOML file, or one of {', '.join(BUILT_IN)}"
         )
-    data = path.read_bytes()
-    # Windows PowerShell's `>` writes UTF-16, and some editors begin UTF-8 with a byte order mark.
-    text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig", errors="replace")
+    try:
+        text = read_text(path)
+    except TextFileError as error:
+        raise ChaosError(str(error)) from None
     return parse_scenario(text, path.stem, **overrides)
 
 
@@ -35,10 +35,10 @@ def parse_scenario(text: str, name: str = "scenario", /, **overrides: object) ->
     """Parse the text of a scenario file. No seed gets a feature that would change an override. Raises ChaosError."""
     given = {key: value for key, value in overrides.items() if value is not None}
     try:
-        scenario = msgspec.convert({"name": name} | tomllib.loads(text) | given, ChaosScenario)
+        scenario = msgspec.convert({"name": name} | parse_toml(text) | given, ChaosScenario)
         # A mistake in a rare feature must not wait for its seed.
         scenario.with_features(*(feature.name for feature in scenario.features))
-    except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
+    except (ValueError, msgspec.ValidationError) as error:
         raise ChaosError(f"the scenario {name} is invalid: {error}; docs/reference/chaos.md lists all keys") from None
     features = (
         replace(feature, chance=0) if given.keys() & feature.adds.keys() else feature for feature in scenario.features

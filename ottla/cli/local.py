@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ottla.cli import common, topic_files
+from ottla.common.commands import command_line
 from ottla.common.platforms import require_node_support
 from ottla.common.wording import counted
 
@@ -61,7 +62,7 @@ def init(
         json,
         _cluster_json(cluster),
         *(f"wrote {node.config}" for node in cluster.nodes),
-        f"start the cluster with `ottla local up{_dir_option(directory)}`",
+        f"start the cluster with `{_up_command(directory)}`",
     )
 
 
@@ -256,5 +257,5 @@ def _state(node: int, pid: int, state: str) -> dict[str, Any]:
     return {"node_id": node, "pid": pid, "state": state}
 
 
-def _dir_option(directory: Path) -> str:
-    return "" if directory == DEFAULT_DIR else f" --dir {directory}"
+def _up_command(directory: Path) -> str:
+    return command_line("ottla local up --dir {}", [] if directory == DEFAULT_DIR else directory)

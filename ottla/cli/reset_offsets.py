@@ -10,6 +10,8 @@ from ottla.cli import common
 from ottla.cli.groups import AllGroups, Groups, names, now_ms, parse_topic_partitions, require_groups
 from ottla.cli.terminal import echo, write_data
 from ottla.cli.times import FORMATS, echo_time, time_ms
+from ottla.common.text_files import PLAN_BYTES_MAX, TextFileError, read_text
+from ottla.common.wording import counted, listed
 
 Topics = Annotated[
     list[str] | None,
@@ -96,7 +98,7 @@ def reset_offsets(
         )
     )
     several = len({move.group_id for move in planned}) > 1
-    _show(planned, exported(planned, with_group=several), export, json)
+    _show(planned, exported(planned, with_group=several, for_spreadsheets=True), export, json)
     if not execute and not export and not json and common.ask(_has_handlers(bootstrap, planned)):
         echo(HANDLERS_NOTE, err=True)
     if not execute and not dry_run and not export and not json:
@@ -158,9 +160,16 @@ class RequestedReset(NamedTuple):
             scenario,
             to_offset if to_offset is not None else shift_by or 0,
             _time_ago_ms(by_duration) if to_time_ms is None else to_time_ms,
-            from_file.read_text(encoding="utf-8-sig") if from_file is not None else None,
+            _read_plan(from_file) if from_file is not None else None,
             options["execute"],
         )
+
+
+def _read_plan(file: Path) -> str:
+    try:
+        return read_text(file, bytes_max=PLAN_BYTES_MAX)
+    except TextFileError as error:
+        common.fail(str(error))
 
 
 def _time_ago_ms(by_duration: str) -> int:
@@ -176,11 +185,10 @@ async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:
     """Return the plan, and carry it out if requested. Raises ClientError for groups with members."""
     from ottla.client.admin import Admin
     from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive
-    from ottla.client.offset_reset import imported
 
     async with Admin(bootstrap) as admin:
         chosen = await names(admin, request.groups)
-        files = imported(request.file, chosen) if request.file is not None else {}
+        files = {} if request.file is None else _offsets_of(chosen, request.file, are_named=bool(request.groups))
         planned: list[Any] = []
         for name in chosen:
             await require_inactive(admin, name)
@@ -193,6 +201,22 @@ async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:
                 if after:
                     await admin.alter_group_offsets(name, after)
         return planned
+
+
+def _offsets_of(groups: list[str], text: str, *, are_named: bool) -> Mapping[str, Any]:
+    """Return the offsets in a file by group. Raises ClientError if it has none for a group that the user expects."""
+    from ottla.client.offset_reset import OffsetResetError, imported
+
+    offsets = imported(text, groups)
+    missing = [group for group in groups if group not in offsets]
+    others = sorted(offsets.keys() - set(groups))
+    if len(missing) == len(groups) or (missing and are_named):
+        wanted = f"group {listed(missing)}" if are_named else "any existing group"
+        found = f", but for {listed(others[:5])}: name the group of the file, or change its first column" * bool(others)
+        raise OffsetResetError(f"the file has no offsets for {wanted}{found}")
+    if others:
+        echo(f"the lines of {counted(len(others), 'other group')} are left out: {listed(others[:5])}", err=True)
+    return offsets
 
 
 def _show(planned: list[Any], csv: str, export: bool, json: bool) -> None:

@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.commands import command_line
 from ottla.common.wording import counted, human_size, named_nodes
 
 if TYPE_CHECKING:
@@ -84,7 +85,8 @@ def restore(
     common.report(
         json,
         {"topic": topic, "into": target, "records": count},
-        f"restored {counted(count, 'record')} to {target}; `ottla stray-logs delete {topic}` deletes their stray logs",
+        f"restored {counted(count, 'record')} to {target}; `{command_line('ottla stray-logs delete {}', topic)}`"
+        " deletes their stray logs",
     )
 
 

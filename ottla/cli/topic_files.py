@@ -13,6 +13,7 @@ from ottla.cli import common
 from ottla.cli.kafka.options import property_file
 from ottla.cli.security.acl_options import acl_facts
 from ottla.cli.terminal import as_line, echo
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 
 if TYPE_CHECKING:
@@ -175,7 +176,7 @@ def _creation_lines(file: Path, applied: Sequence["Difference"], plan: "Plan") -
     """Describe a run that has only created what was missing."""
     yield from _difference_lines(applied)
     if plan.differences:
-        yield f"The cluster differs from {file}. Run `ottla apply {file}` to make these changes:"
+        yield f"The cluster differs from {file}. Run `{command_line('ottla apply {}', file)}` to make these changes:"
         yield from _difference_lines(plan.differences)
     else:
         yield f"{counted(len(applied), 'change')}; the cluster matches {file}"

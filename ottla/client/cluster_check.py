@@ -14,6 +14,7 @@ from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
 from ottla.client.retention_check import disk_warnings, group_warnings
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
+from ottla.common.commands import command_line
 from ottla.common.wording import counted, named_nodes
 from ottla.common.writable import is_writable
 from ottla.errors import ErrorCode, OttlaError
@@ -124,14 +125,15 @@ def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
         topics = sorted(set(whole), key=_internal_last)
         warnings.append(
             f"metadata was lost, and the nodes have {counted(len(whole), 'stray log')} of {_name_list(topics)}: "
-            f"`ottla stray-logs list` shows them, `ottla stray-logs restore {topics[0]}` restores records"
+            f"`ottla stray-logs list` shows them, `{command_line('ottla stray-logs restore {}', topics[0])}`"
+            " restores records"
         )
     if truncated := [copy.log.topic for copy in copies if copy.log.truncated]:
         topics = sorted(set(truncated), key=_internal_last)
         warnings.append(
             f"records of {_name_list(topics)} that may have been acknowledged were truncated, and are in "
-            f"{counted(len(truncated), 'stray log')}: `ottla stray-logs list` shows them, `ottla stray-logs restore "
-            f"{topics[0]} --append` publishes them again"
+            f"{counted(len(truncated), 'stray log')}: `ottla stray-logs list` shows them, "
+            f"`{command_line('ottla stray-logs restore {} --append', topics[0])}` publishes them again"
         )
     return warnings
 

@@ -1,10 +1,10 @@
 """Explains in sentences why a group makes no progress, the most important reason first. Pure."""
 
-import shlex
 from collections.abc import Callable, Iterable, Sequence
 
 from ottla.client.group_description import GroupDescription, PartitionDescription, TransactionDescription
 from ottla.client.records import TopicPartition
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance")
@@ -133,10 +133,14 @@ def _transaction_text(transaction: TransactionDescription) -> str:
     name, age = transaction.transactional_id, _span(transaction.age_ms)
     producer = f" of producer {transaction.producer_id}" if transaction.producer_id >= 0 else ""
     if transaction.hanging:
+        command = command_line(
+            "ottla transactions abort --topic {} --partition {} --start-offset {}",
+            transaction.topic,
+            transaction.partition,
+            transaction.start_offset,
+        )
         return (
-            f"a hanging transaction{producer}, open for at least {age}. No coordinator will end it: "
-            f"`ottla transactions abort --topic {transaction.topic} --partition {transaction.partition} "
-            f"--start-offset {transaction.start_offset}` does."
+            f"a hanging transaction{producer}, open for at least {age}. No coordinator will end it: `{command}` does."
         )
     if not name:
         return (
@@ -145,11 +149,9 @@ def _transaction_text(transaction: TransactionDescription) -> str:
         )
     if name.startswith("__publish/"):
         return f"an all-or-nothing publish{producer}, open for {age}. It times out within seconds."
-    # The producer chooses the id, and the operator may paste the command into a shell.
-    name = shlex.quote(name.replace("`", "?"))
+    command = command_line("ottla transactions describe {}", name)
     return (
-        f"transaction {name}{producer}, open for {age}. `ottla transactions describe {name}` shows its state and "
-        "its timeout."
+        f"transaction {name.replace('`', '?')}{producer}, open for {age}. `{command}` shows its state and its timeout."
     )
 
 
@@ -157,9 +159,12 @@ def _retrying(group: GroupDescription) -> Iterable[str]:
     in_retry_log, due_ms, is_outage = group.retries
     waiting = group.waiting_for_retry
     when = f", the next in {_span(due_ms - group.now_ms)}" if due_ms > group.now_ms else ""
-    why = f": `ottla retries list {group.group_id}` says why" if in_retry_log else ""
+    why = f": `{command_line('ottla retries list {}', group.group_id)}` says why" if in_retry_log else ""
     if waiting and not in_retry_log:
-        why = f": `ottla retries list {group.group_id}` shows a record after its third failure, by default"
+        why = (
+            f": `{command_line('ottla retries list {}', group.group_id)}`"
+            " shows a record after its third failure, by default"
+        )
     if waiting:
         yield f"{counted(waiting, 'record is', 'records are')} waiting for a retry{when}{why}."
     if is_outage:
@@ -171,7 +176,10 @@ def _retrying(group: GroupDescription) -> Iterable[str]:
 
 def _dead_letters(group: GroupDescription) -> Iterable[str]:
     if group.queue is not None and (count := group.queue.dead_letters):
-        yield f"The group has {counted(count, 'dead letter')}: `ottla dead-letters list {group.group_id}` says why."
+        yield (
+            f"The group has {counted(count, 'dead letter')}: "
+            f"`{command_line('ottla dead-letters list {}', group.group_id)}` says why."
+        )
 
 
 def _unknown_jobs(group: GroupDescription) -> Iterable[str]:
@@ -196,12 +204,8 @@ def _gone_topics(group: GroupDescription) -> Iterable[str]:
     if topics:
         yield (
             f"{_listed(topics)} {_is_or_are(topics)} deleted, but offsets remain: "
-            f"`ottla groups delete-offsets {group.group_id} {_options(topics)}` deletes them."
+            f"`{command_line('ottla groups delete-offsets {} --topic {}', group.group_id, topics)}` deletes them."
         )
-
-
-def _options(topics: Sequence[str]) -> str:
-    return " ".join(f"--topic {topic}" for topic in topics)
 
 
 def _leaderless(group: GroupDescription) -> Iterable[str]:
@@ -217,10 +221,13 @@ def _beyond_end(group: GroupDescription) -> Iterable[str]:
     beyond = [partition for partition in group.partitions if 0 <= partition.end < partition.committed]
     topics = sorted({partition.topic_partition.topic for partition in beyond})
     if beyond:
+        command = command_line(
+            "ottla groups reset-offsets {} --topic {} --to-earliest --execute", group.group_id, topics
+        )
         yield (
             f"{_named(beyond)}: the committed offset {beyond[0].committed} is beyond the end {beyond[0].end}. The "
             f"topic was recreated or records were lost. Consumers continue by their auto.offset.reset or, if all were "
-            f"stopped, after `ottla groups reset-offsets {group.group_id} {_options(topics)} --to-earliest --execute`."
+            f"stopped, after `{command}`."
         )
 
 

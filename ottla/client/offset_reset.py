@@ -3,18 +3,20 @@
 import csv
 import io
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from enum import Enum
 from typing import NamedTuple
 
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
+from ottla.common.spreadsheets import as_cell, from_cell
 from ottla.errors import ErrorCode
 
 _DURATION = re.compile(
     r"P(?:(?P<days>\d+)D)?(?:T(?:(?P<hours>\d+)H)?(?:(?P<minutes>\d+)M)?(?:(?P<seconds>\d+(?:\.\d+)?)S)?)?"
 )
+_BEFORE_OFFSET = re.compile(r'([,;\t])[ "]*+[0-9]++[ ",;\t]*+$', re.MULTILINE)
 
 
 class OffsetResetError(ClientError):
@@ -127,13 +129,18 @@ def datetime_ms(text: str) -> int:
     return int(parsed.timestamp() * 1000)
 
 
-def exported(moves: Iterable[Move], *, with_group: bool) -> str:
+def exported(moves: Iterable[Move], *, with_group: bool, for_spreadsheets: bool = False) -> str:
     """Format a plan as CSV without headings, like Kafka's tool: [group,]topic,partition,offset."""
     out = io.StringIO()
-    writer = csv.writer(out, lineterminator="\n")
     for move in moves:
-        row: list[object] = [*move.topic_partition, move.after]
-        writer.writerow([move.group_id, *row] if with_group else row)
+        topic, partition = move.topic_partition
+        names = [move.group_id, topic] if with_group else [topic]
+        # In many countries, spreadsheet programs begin a new cell at a semicolon.
+        needs_quotes = for_spreadsheets and re.search("[;\t]|^ ", names[0])
+        writer = csv.writer(
+            out, lineterminator="\n", quoting=csv.QUOTE_NONNUMERIC if needs_quotes else csv.QUOTE_MINIMAL
+        )
+        writer.writerow([*(map(as_cell, names) if for_spreadsheets else names), partition, move.after])
     return out.getvalue()
 
 
@@ -143,21 +150,43 @@ def imported(text: str, group_ids: list[str]) -> dict[str, dict[TopicPartition, 
     Raises ClientError for an invalid line.
     """
     offsets: dict[str, dict[TopicPartition, int]] = {}
-    for number, row in enumerate(csv.reader(io.StringIO(text)), 1):
-        if not row:
-            continue
-        cells = [cell.strip() for cell in row]
-        if len(cells) == 3 and len(group_ids) == 1:
-            cells.insert(0, group_ids[0])
+    known, width = set(group_ids), 0
+    for number, row in _rows(text):
+        # Otherwise the offset 1,234 would turn its line into one of another group.
+        width = width or len(row)
         try:
-            group_id, topic, partition, offset = cells
-            offsets.setdefault(group_id, {})[TopicPartition(topic, int(partition))] = int(offset)
+            name, topic, partition, offset = [*group_ids, *row] if width == 3 and len(group_ids) == 1 else row
+            topic_partition, after = TopicPartition(from_cell(topic.strip()), int(partition)), int(offset)
+            is_valid = len(row) == width and bool(topic_partition.topic)
         except ValueError:
-            raise ClientError(
-                f"line {number}, {','.join(row)!r}, is not topic,partition,offset of one group or "
-                f"group,topic,partition,offset"
-            ) from None
+            is_valid = False
+        if not is_valid:
+            raise OffsetResetError(
+                f"line {number}, {','.join(row)[:200]!r}, is not topic,partition,offset of one group or "
+                f"group,topic,partition,offset; all lines need the same form, with plain digits and no headings"
+            )
+        spellings = (name,) if width == 3 else (from_cell(name), name)
+        group_id = next((each for each in spellings if each in known), from_cell(name.strip()))
+        if (earlier := offsets.setdefault(group_id, {}).setdefault(topic_partition, after)) != after:
+            raise OffsetResetError(
+                f"line {number} gives {topic}-{partition} the offset {after}, and an earlier line {earlier}: remove one"
+            )
     return offsets
+
+
+def _rows(text: str) -> Iterator[tuple[int, list[str]]]:
+    """Yield the rows that are not empty, with the numbers of their lines."""
+    # Spreadsheet programs save with the separator of their country, and keep empty columns.
+    before_offset = _BEFORE_OFFSET.search(text, 0, 4096)
+    reader = csv.reader(io.StringIO(text), delimiter=before_offset[1] if before_offset else ",", skipinitialspace=True)
+    try:
+        for row in reader:
+            while row and not row[-1].strip():
+                row.pop()
+            if row:
+                yield reader.line_num, row
+    except csv.Error as error:
+        raise OffsetResetError(f"line {reader.line_num} is not CSV: {error}") from None
 
 
 def chosen(text: str) -> tuple[str, list[int] | None]:

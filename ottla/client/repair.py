@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError, NoBrokerError
+from ottla.common.commands import command_line
 from ottla.common.wording import named_nodes
 from ottla.errors import OttlaError
 from ottla.v1 import admin_pb2 as pb
@@ -16,6 +17,13 @@ SILENT_MAX_S = 60.0
 """A node may restart during a scrub, and then continues it."""
 REOPEN = "if no other replica leads, correct the cause and restart the node"
 REPAIR_WAIT_S = 30.0
+
+
+def _accept_loss(damaged: pb.DamagedRange) -> str:
+    offsets = f"{damaged.first_offset}-{damaged.last_offset}"
+    return command_line(
+        "ottla cluster accept-loss {} --partition {} --offsets {}", damaged.topic, damaged.partition, offsets
+    )
 
 
 class DamageSurvey(NamedTuple):
@@ -33,8 +41,7 @@ class DamageSurvey(NamedTuple):
         lost = [damaged for _, damaged in self.ranges if damaged.lost]
         problems = [
             f"offsets {damaged.first_offset} to {damaged.last_offset} of {damaged.topic}-{damaged.partition} are "
-            f"damaged, and {damaged.obstacle}: `ottla cluster accept-loss {damaged.topic} --partition "
-            f"{damaged.partition} --offsets {damaged.first_offset}-{damaged.last_offset}` gives them up"
+            f"damaged, and {damaged.obstacle}: `{_accept_loss(damaged)}` gives them up"
             for damaged in lost
         ]
         named = set(map(_place, lost))

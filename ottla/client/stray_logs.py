@@ -11,6 +11,7 @@ from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.client.repair import describe_log_dirs
 from ottla.common.clock import wall_ms
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import NO_TIMESTAMP, iter_headers
@@ -142,8 +143,8 @@ async def prepare_target(admin: Admin, target: str, partitions: int, *, append: 
         return
     if len(topic.partitions) < partitions:
         raise ClientError(
-            f"{target} has {counted(len(topic.partitions), 'partition')} and needs {partitions}: `ottla topics alter "
-            f"{target} --partitions {partitions}` adds them"
+            f"{target} has {counted(len(topic.partitions), 'partition')} and needs {partitions}: "
+            f"`{command_line('ottla topics alter {} --partitions {}', target, partitions)}` adds them"
         )
     if append:
         return

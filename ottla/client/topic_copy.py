@@ -23,6 +23,7 @@ from ottla.client.producer import CompressionName, Producer
 from ottla.client.records import TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.table.state import MIN_DELETE_RETENTION_MS
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import iter_headers
@@ -102,7 +103,9 @@ class TopicCopy:
             raise ClientError(
                 f"{self._target} is the name of an internal topic: choose one that does not begin with __"
             )
-        advice = f"The copy is not whole: run `ottla topics delete {self._target}` before you copy again"
+        advice = (
+            f"The copy is not whole: run `{command_line('ottla topics delete {}', self._target)}` before you copy again"
+        )
         try:
             async with self._admin:
                 source = await self._snapshot(self._source)

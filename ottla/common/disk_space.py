@@ -6,6 +6,7 @@
 import heapq
 from collections.abc import Mapping
 
+from ottla.common.commands import command_line
 from ottla.common.wording import human_size, listed
 
 NAMED_TOPICS = 3
@@ -27,7 +28,7 @@ def largest_topics(sizes: Mapping[str, int]) -> list[tuple[str, int]]:
 
 def retention_command(topic: str) -> str:
     """Return the command that limits a topic to seven days."""
-    return f"`ottla topics alter {topic} --config retention.ms=604800000`"
+    return f"`{command_line('ottla topics alter {} --config retention.ms=604800000', topic)}`"
 
 
 def space_advice(without_retention: Mapping[str, int]) -> str:

@@ -1,6 +1,9 @@
 """Reads Java's `.properties` format, in which Kafka's brokers and tools keep their settings."""
 
 import re
+from pathlib import Path
+
+from ottla.common.text_files import TextFileError, read_text
 
 _LINE = re.compile(r"[ \t\f]*+(?:[#!][^\n]*|((?:\\.|[^\\\n])*)\\?)(?:\n|\Z)", re.DOTALL)
 _CONTINUATION = re.compile(r"(\\\\)|\\\n[ \t\f]*")
@@ -9,10 +12,18 @@ _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
 _CONTROL_CHARACTERS = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
+def read_properties(path: Path) -> dict[str, str]:
+    """Read a file. As in Kafka, its comments may have any encoding. Raises TextFileError."""
+    entries = parse_properties(read_text(path, errors="replace"))
+    if any("\ufffd" in key + value for key, value in entries.items()):
+        raise TextFileError(f"{path} has a setting that is not UTF-8 text: save it as UTF-8")
+    return entries
+
+
 def parse_properties(text: str) -> dict[str, str]:
     """Return the entries as `java.util.Properties.load` does, with values stripped as in Kafka. Lines end with LF."""
     entries = {}
-    for line in _LINE.findall(text.removeprefix("\ufeff")):
+    for line in _LINE.findall(text):
         entry = _ENTRY.fullmatch(_CONTINUATION.sub(r"\1", line))
         assert entry is not None
         if entry[0]:

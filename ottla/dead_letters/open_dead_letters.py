@@ -5,6 +5,7 @@ from datetime import datetime
 from typing import Any
 
 from ottla.client.errors import BrokerError
+from ottla.common.commands import command_line
 from ottla.dead_letters.errors import DeadLetterNotFoundError
 from ottla.dead_letters.redriver import Progress, Redriver
 from ottla.errors import ErrorCode
@@ -72,7 +73,8 @@ class OpenDeadLetters:
         entry = self._redriver.index.entry(number)
         if entry is None:
             raise DeadLetterNotFoundError(
-                f"group {self._group} has no dead letter {number}; `ottla dead-letters list {self._group}` shows them"
+                f"group {self._group} has no dead letter {number}; "
+                f"`{command_line('ottla dead-letters list {}', self._group)}` shows them"
             )
         try:
             stored = await self._topic.dead_letter(entry.number)

@@ -14,6 +14,7 @@ from ottla.client.admin import Admin
 from ottla.client.pushback import pushback_s
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.secured_channel import SecuredChannel
+from ottla.common.commands import command_line
 from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.common.wording import named_nodes
 from ottla.kraft.metadata.remote_config import URL_KEY
@@ -223,8 +224,9 @@ class LocalCluster:
     def _await_end(self, node: LocalNode) -> None:
         if not processes.wait_gone(node, STOP_TIMEOUT_S):
             raise LocalClusterError(
-                f"node {node.node_id} has not stopped after {STOP_TIMEOUT_S:g} s; `ottla local kill {node.node_id} "
-                f"--dir {node.folder}` ends it by force; see {node.log}"
+                f"node {node.node_id} has not stopped after {STOP_TIMEOUT_S:g} s; "
+                f"`{command_line('ottla local kill {} --dir {}', node.node_id, node.folder)}`"
+                f" ends it by force; see {node.log}"
             )
 
     async def _status(self, node: LocalNode) -> NodeStatus:

@@ -20,6 +20,8 @@ import msgspec
 
 from ottla.cluster.settings.node_config import load
 from ottla.cluster.settings.sources import environment_name
+from ottla.common.commands import command_line
+from ottla.common.text_files import TextFileError, parse_toml, read_text
 from ottla.local.errors import LocalClusterError
 from ottla.local.security_files import SecurityFiles
 
@@ -56,11 +58,11 @@ class LocalNode(msgspec.Struct, frozen=True):
 
     def settings(self) -> dict[str, Any]:
         """Return the settings of the TOML file. Raises LocalClusterError."""
-        import tomllib
-
         try:
-            return tomllib.loads(self.config.read_text(encoding="utf-8"))
-        except (OSError, tomllib.TOMLDecodeError) as error:
+            return parse_toml(read_text(self.config))
+        except TextFileError as error:
+            raise LocalClusterError(str(error)) from None
+        except ValueError as error:
             raise LocalClusterError(f"{self.config} cannot be read: {error}") from None
 
     def identity_overrides(self) -> list[str]:
@@ -132,7 +134,8 @@ def write_configs(
         raise LocalClusterError(f"--base-port {base_port}: must be between 1 and {65535 - HTTP_OFFSET - nodes}")
     if list(folder.glob("node*.toml")):
         raise LocalClusterError(
-            f"there is already a cluster in {folder}: start it with `ottla local up --dir {folder}`, or delete it"
+            f"there is already a cluster in {folder}: start it with "
+            f"`{command_line('ottla local up --dir {}', folder)}`, or delete it"
         )
     new_nodes = [LocalNode(node, folder.absolute()) for node in range(1, nodes + 1)]
     security = SecurityFiles(folder)

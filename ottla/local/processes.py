@@ -12,6 +12,7 @@ from functools import partial
 import psutil
 
 from ottla.cluster.node.pid_file import read_pid_file, start_stamp, write_pid_file
+from ottla.common.commands import command_line
 from ottla.local.errors import LocalClusterError
 from ottla.local.forking import can_fork, fork_node
 from ottla.local.layout import LocalNode
@@ -84,7 +85,8 @@ def send(node: LocalNode, signal_number: signal.Signals) -> int:
     process_id = pid(node)
     if process_id is None:
         raise LocalClusterError(
-            f"node {node.node_id} is not running; start it with `ottla local start {node.node_id} --dir {node.folder}`"
+            f"node {node.node_id} is not running; start it with "
+            f"`{command_line('ottla local start {} --dir {}', node.node_id, node.folder)}`"
         )
     os.kill(process_id, signal_number)
     return process_id

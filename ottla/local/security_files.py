@@ -6,13 +6,14 @@ DIR/clients/admin.*   the admin's configurations for the SDK, Java and librdkafk
 """
 
 import secrets
-import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from ottla.certificates.secret_files import keep_out_of_git, write_private
 from ottla.client.security.user_login import UserLogin
+from ottla.common.commands import command_line
 from ottla.common.secret import Secret
+from ottla.common.text_files import read_secret
 
 ADMIN = "admin"
 
@@ -70,7 +71,7 @@ class SecurityFiles:
 
     def admin_login(self, grpc: str, kafka: str) -> UserLogin:
         """Return the admin's login with the first password. Raises OSError."""
-        return UserLogin(ADMIN, Secret(self.password_file.read_text(encoding="utf-8")), self.ca, grpc, kafka)
+        return UserLogin(ADMIN, Secret(read_secret(self.password_file, f"user {ADMIN}")), self.ca, grpc, kafka)
 
 
 def random_password() -> Secret:
@@ -84,11 +85,9 @@ def connection_hints(clients: Path, kafka: str) -> list[str]:
     Args:
         clients: The folder with the admin's files.
     """
-    toml, java, librdkafka = (
-        shlex.quote(str(clients / f"{ADMIN}.{ending}")) for ending in ("toml", "properties", "librdkafka.conf")
-    )
+    toml, java, librdkafka = (clients / f"{ADMIN}.{ending}" for ending in ("toml", "properties", "librdkafka.conf"))
     return [
-        f"  export OTTLA_CLIENT_CONFIG={toml}    # for all ottla commands and the SDK",
-        f"  kafka-topics.sh --bootstrap-server {kafka} --command-config {java} --list",
-        f"  kcat -F {librdkafka} -L",
+        f"  export OTTLA_CLIENT_CONFIG={command_line('{}', toml)}    # for all ottla commands and the SDK",
+        "  " + command_line("kafka-topics.sh --bootstrap-server {} --command-config {} --list", kafka, java),
+        "  " + command_line("kcat -F {} -L", librdkafka),
     ]

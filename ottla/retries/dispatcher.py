@@ -27,6 +27,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from ottla.common.commands import command_line
 from ottla.records.placeholders import placeholder_reason
 from ottla.records.record import Record
 from ottla.retries.action_writer import ActionWriter, ClaimedPartition, read_copy
@@ -346,7 +347,8 @@ class Dispatcher:
                 self.source,
                 FAILING_KEYS,
                 reason,
-                f"`ottla retries list {group}` shows the records, `ottla retries give-up {group}` ends the wait",
+                f"`{command_line('ottla retries list {}', group)}` shows the records, "
+                f"`{command_line('ottla retries give-up {}', group)}` ends the wait",
             )
         self._writer.release_if_stored(offset)
         # The time of the next action may have changed.

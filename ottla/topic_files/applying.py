@@ -12,6 +12,7 @@ from pathlib import Path
 from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError, ClientError
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.common.text_files import PLAN_BYTES_MAX, TextFileError, read_text
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acl_changes import ACLS_PER_REQUEST
 from ottla.kraft.metadata.acls import Acl
@@ -30,7 +31,6 @@ from ottla.topic_files.ottla_snapshot import read_for_plan
 from ottla.topic_files.parsing import parse
 from ottla.topic_files.planning import Difference, Plan
 
-FILE_BYTES_MAX = 32 << 20
 PAUSE_S = 0.5
 WAIT_S = 30.0
 """How long `create_missing` waits for a cluster that has just started."""
@@ -46,14 +46,10 @@ Select = Callable[[Plan], Sequence[Difference]]
 def read_file(path: Path) -> TopicFile:
     """Read and check a file. Raises TopicFileError."""
     try:
-        with path.open("rb") as stream:
-            data = stream.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        hint = "; Docker mounts a directory where the file is missing" if path.is_dir() else ""
-        raise TopicFileError([f"cannot read {path}: {error.strerror}{hint}"]) from None
-    if len(data) > FILE_BYTES_MAX:
-        raise TopicFileError([f"{path} is larger than {FILE_BYTES_MAX} bytes: split it into several files"])
-    return parse(data, str(path))
+        text = read_text(path, bytes_max=PLAN_BYTES_MAX)
+    except TextFileError as error:
+        raise TopicFileError([str(error)]) from None
+    return parse(text, str(path))
 
 
 def everything(plan: Plan) -> Sequence[Difference]:

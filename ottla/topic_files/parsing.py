@@ -1,12 +1,11 @@
 """Reads the text of a topic file, and makes all checks that need no cluster. Pure."""
 
-import codecs
 import re
-import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, NamedTuple, TypeVar
 
+from ottla.common.text_files import parse_toml
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import client_quotas
 from ottla.kraft.metadata.acls import CLUSTER_NAME, WILDCARD, Acl, AclFields
@@ -24,6 +23,11 @@ REPLICAS_MAX = 2**15 - 1
 _SECTIONS = ("topics", "acls", "quotas")
 _HEADER = re.compile(r"\s*\[\[\s*[\"']?(\w+)[\"']?\s*\]\]")
 _KEY = re.compile(r"\s*([\w\"'.-][\w\"'. -]*)=")
+_YAML = re.compile(r'^[ {-]{0,8}"?(apiVersion|kind|meta|spec|topics)"?:', re.MULTILINE)
+_NOT_YAML = (
+    "is not TOML, but seems to be a file of Strimzi, topicctl or a similar tool. To get a topic file, export the Kafka "
+    "cluster that it describes: `ottla export --bootstrap-server HOST:9092 --output topics.toml`"
+)
 _TYPE_NAMES: Mapping[type, str] = {str: "text in quotes", list: 'a list, such as ["read"]'}
 
 
@@ -47,13 +51,13 @@ class _Table(NamedTuple):
             raise TopicFileError([f"{key}={self.values[key]!r}: write {key} = true, or leave the key out"])
 
 
-def parse(data: bytes, file_name: str) -> TopicFile:
+def parse(text: str, file_name: str) -> TopicFile:
     """Return the content of a file. Raises TopicFileError with all errors and their lines."""
     try:
-        # Windows PowerShell writes UTF-16 for `ottla export > FILE`, and Notepad may add a byte order mark.
-        text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig")
-        document = tomllib.loads(text)
-    except (ValueError, RecursionError) as error:
+        document = parse_toml(text)
+    except ValueError as error:
+        if _YAML.search(text):
+            raise TopicFileError([f"{file_name} {_NOT_YAML}"]) from None
         raise TopicFileError([f"{file_name} is not valid TOML: {error}"]) from None
     return _Parser(file_name, text).parse(document)
 

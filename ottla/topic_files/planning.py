@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from ottla.common.commands import command_line
 from ottla.kraft.metadata import client_quotas
 from ottla.kraft.metadata.acls import (
     CLUSTER_NAME,
@@ -158,7 +159,10 @@ def _topic_differences(name: str, values: Mapping[str, str], topic: DescribedTop
     for key, value in changed.items():
         difference = Difference(name, key, old_values.get(key, ""), value)
         if key == REPLICAS:
-            remedy = f"run `ottla topics reassign {name} --replication-factor {value} --wait`, or change the file"
+            remedy = (
+                f"run `{command_line('ottla topics reassign {} --replication-factor {} --wait', name, value)}`"
+                ", or change the file"
+            )
             if topic.replicas < int(value):
                 remedy += f"; on a smaller cluster, add --replicas {topic.replicas}"
             yield difference._replace(

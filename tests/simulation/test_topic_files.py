@@ -52,7 +52,7 @@ SHOP = "\n".join(
 
 
 def parsed(text: str) -> TopicFile:
-    return parse(text.encode(), "t.toml")
+    return parse(text, "t.toml")
 
 
 @asynccontextmanager

@@ -1,6 +1,5 @@
 """Finds the problems of a cluster, and says what to do about each. Pure. The limits are those of the alerts."""
 
-import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 from urllib.parse import quote
@@ -9,6 +8,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
+from ottla.common.commands import command_line
 from ottla.common.disk_space import is_filling_up, space_advice
 from ottla.common.hosts import Hosts
 from ottla.common.wording import counted
@@ -138,7 +138,7 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
 def _move_advice(node_id: int, replaceable: Collection[int]) -> str:
     if node_id not in replaceable:
         return ""
-    return f" Or move its replicas to other nodes: `ottla topics reassign --move-off {node_id}`."
+    return f" Or move its replicas to other nodes: `{command_line('ottla topics reassign --move-off {}', node_id)}`."
 
 
 def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
@@ -222,13 +222,16 @@ def node_problems(
 
 def group_problems(group: GroupSummary) -> Iterator[Problem]:
     """Yield the problems of a group. A group without members may have been stopped on purpose."""
-    name, argument, in_url = group.group, shlex.quote(group.group.replace("`", "?")), quote(group.group, safe="")
-    why, page = f"`ottla groups describe {argument}` says why.", f"/groups/{in_url}"
+    name, in_url = group.group, quote(group.group, safe="")
+    why, page = f"`{command_line('ottla groups describe {}', name)}` says why.", f"/groups/{in_url}"
     behind = counted(group.lag or 0, "record")
     if group.is_outage:
         text = f"The handlers of group {name} are failing for many keys."
         yield Problem(
-            "critical", text, f"`ottla retries list {argument}` shows the errors.", f"/retries?group={in_url}"
+            "critical",
+            text,
+            f"`{command_line('ottla retries list {}', name)}` shows the errors.",
+            f"/retries?group={in_url}",
         )
     elif group.stuck and group.members:
         yield Problem("warning", f"Group {name} is stuck {behind} behind.", why, page)
@@ -236,11 +239,11 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
         yield Problem(
             "notice",
             f"Group {name} has no members and is {behind} behind.",
-            f"Start a consumer. `ottla groups describe {argument}` shows its offsets.",
+            f"Start a consumer. `{command_line('ottla groups describe {}', name)}` shows its offsets.",
             page,
         )
     elif group.waits_for_transaction:
-        advice = f"`ottla groups describe {argument}` shows which one."
+        advice = f"`{command_line('ottla groups describe {}', name)}` shows which one."
         yield Problem("warning", f"Group {name} is waiting for an open transaction.", advice, page)
     elif group.members and (group.lag_s or 0) > LAG_MAX_S:
         yield Problem(
@@ -248,5 +251,5 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
         )
     if group.dead_letters:
         text = f"Group {name} has {counted(group.dead_letters, 'dead letter')}."
-        advice = f"Redrive or discard them. `ottla dead-letters list {argument}` shows the errors."
+        advice = f"Redrive or discard them. `{command_line('ottla dead-letters list {}', name)}` shows the errors."
         yield Problem("warning", text, advice, f"/dead-letters?group={in_url}")

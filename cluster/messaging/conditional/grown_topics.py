@@ -6,6 +6,7 @@ That leader answers a repeat as usual, and refuses where it would otherwise appe
 """
 
 from ottla.cluster.messaging.publishing.rounds import PublishNotConfirmedError
+from ottla.common.commands import command_line
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
 
@@ -26,6 +27,7 @@ def require_original_partitions(image: MetadataImage, topic: str, known_partitio
         raise InvalidRequestError(
             f"{topic} has gained partitions ({found.original_partitions} at first, now {len(found.partitions)}), so a "
             "key's records may lie in two of them: "
-            f"move to a new topic with `ottla topics copy {topic} NEW`, or let all readers and writers of the key name "
+            f"move to a new topic with `{command_line('ottla topics copy {} NEW', topic)}`"
+            ", or let all readers and writers of the key name "
             "the partition that has its earlier records. If this is a retry, an earlier attempt may have been stored"
         )

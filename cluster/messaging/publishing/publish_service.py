@@ -24,6 +24,7 @@ from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
@@ -81,7 +82,9 @@ class PublishService:
                 )
             topic_image = self._metadata_view.image.topics_by_name.get(topic)
         if topic_image is None:
-            raise UnknownTopicError(f"there is no topic {topic!r}: `ottla topics create {topic}` creates it")
+            raise UnknownTopicError(
+                f"there is no topic {topic!r}: `{command_line('ottla topics create {}', topic)}` creates it"
+            )
         return (original and topic_image.original_partitions) or len(topic_image.partitions)
 
     async def check_size(self, topic: str, batch: Buffer) -> None:
@@ -94,7 +97,7 @@ class PublishService:
             size = len(batch)
             remedy = ABOVE_MAXIMUM_REMEDY
             if size <= MAX_MESSAGE_BYTES:
-                command = f"ottla topics alter {topic} --config max.message.bytes={size}"
+                command = command_line("ottla topics alter {} --config {}", topic, f"max.message.bytes={size}")
                 remedy = f"send fewer at a time, or raise it with `{command}`"
             raise BatchTooLargeError(
                 f"the records for one partition of {topic} take {size} bytes, and its max.message.bytes is {limit}: "

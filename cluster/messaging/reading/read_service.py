@@ -20,6 +20,7 @@ from ottla.cluster.messaging.reading.record_waits import RecordWaits
 from ottla.cluster.messaging.reading.start_positions import PartitionStart, StartFinder
 from ottla.cluster.messaging.reading.topic_reader import TopicReader
 from ottla.cluster.peers.rpc import ATTEMPT_S
+from ottla.common.commands import command_line
 from ottla.common.concurrency import run_to_their_ends
 from ottla.common.formats import LEVEL_8
 from ottla.errors import ErrorCode, OttlaError
@@ -89,7 +90,9 @@ class ReadService:
         topic = image.topics_by_name.get(options.topic)
         if topic is None:
             name = options.topic[:250]
-            raise UnknownTopicError(f"there is no topic {name!r}: `ottla topics create {name}` creates it")
+            raise UnknownTopicError(
+                f"there is no topic {name!r}: `{command_line('ottla topics create {}', name)}` creates it"
+            )
         coverage = options.coverage()
         selection, leaders = options.selection(topic), self._node.leaders
         # The client may continue at a node that cannot read a cursor with a time.

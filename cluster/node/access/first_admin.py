@@ -10,6 +10,7 @@ from ottla.cluster.services.admin import AdminService
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.node_log import get_logger
+from ottla.common.text_files import TextFileError, read_secret
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.replies import ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials
@@ -17,7 +18,6 @@ from ottla.kraft.metadata.requests import AlterUserScramCredentials
 log = get_logger("security")
 
 RETRY_S = 1.0
-PASSWORD_BYTES_MAX = 4096
 FILE_KEY = "first.admin.password.location"
 
 
@@ -57,14 +57,7 @@ async def create_first_admin(config: NodeConfig, admin: AdminService) -> None:
 def _password(config: NodeConfig) -> str:
     if config.first_admin_password:
         return config.first_admin_password.reveal()
-    # The errors do not show the path: it may be the password itself, under the wrong key.
     try:
-        with Path(config.first_admin_password_location).open("rb") as file:
-            password = file.read(PASSWORD_BYTES_MAX + 1).rstrip(b"\r\n")
-        if not 0 < len(password) <= PASSWORD_BYTES_MAX:
-            raise ConfigurationError(f"the file of {FILE_KEY} must have 1 to {PASSWORD_BYTES_MAX} bytes")
-        return password.decode()
-    except OSError as error:
-        raise ConfigurationError(f"the file of {FILE_KEY} cannot be read: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise ConfigurationError(f"the file of {FILE_KEY} is not UTF-8 text") from None
+        return read_secret(Path(config.first_admin_password_location), FILE_KEY)
+    except TextFileError as error:
+        raise ConfigurationError(str(error)) from None

@@ -19,6 +19,7 @@ from ottla.chaos.targets.running import RunningTarget
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 from ottla.cluster.settings.endpoints import PEER
 from ottla.cluster.settings.loopback import is_loopback
+from ottla.common.commands import command_line
 from ottla.common.concurrency import run_to_their_ends
 from ottla.test_cluster.nodes import Action
 
@@ -176,7 +177,10 @@ class ComposeTarget(RunningTarget):
         while True:
             for node, state in (await self._inspect_nodes()).items():
                 if state["RestartCount"] > counts.setdefault(node, state["RestartCount"]):
-                    text = f"node {node} exited unexpectedly: see `docker compose logs {self._services[node]}`"
+                    text = (
+                        f"node {node} exited unexpectedly: see "
+                        f"`{command_line('docker compose logs {}', self._services[node])}`"
+                    )
                     recorder.record(ViolationObserved(recorder.now(), "crash", text))
                 counts[node] = state["RestartCount"]
             await asyncio.sleep(WATCH_EVERY_S)

@@ -4,7 +4,6 @@ import gc
 import hashlib
 import multiprocessing
 import os
-import shlex
 import signal
 import time
 from collections import Counter
@@ -28,6 +27,7 @@ from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 
 LISTED_MAX = 20
@@ -165,7 +165,7 @@ def report_seeds(
         options += f" --minutes {scenario.seconds / 60}"
     if (scenario.nodes, scenario.features) != (as_written.nodes, as_written.features):
         options += f" --nodes {scenario.nodes}"
-    command, test = f"ottla simulate {shlex.quote(name)} {options}", ""
+    command, test = command_line("ottla simulate {} " + options, name), ""
     if not json:
         for result in results if len(results) == 1 else not_passed[:LISTED_MAX]:
             features = f" ({', '.join(result.features)})" if result.features else ""

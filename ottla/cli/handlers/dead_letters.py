@@ -14,6 +14,7 @@ from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, echo_time, time_ms
+from ottla.common.commands import command_line
 from ottla.common.durations import DurationError, seconds
 from ottla.common.stop_signals import on_stop_signal
 from ottla.common.wording import counted
@@ -134,7 +135,8 @@ def edit(
     common.report(
         json,
         {"number": number, "changed": changed},
-        f"dead letter {number} was changed; `ottla dead-letters redrive {group} {number}` processes it again"
+        f"dead letter {number} was changed; `{command_line('ottla dead-letters redrive {} {}', group, number)}`"
+        " processes it again"
         if changed
         else f"dead letter {number} was not changed",
     )

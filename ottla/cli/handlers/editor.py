@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 import typer
 
+from ottla.common.text_files import PLAN_BYTES_MAX, TextFileError, read_text
 from ottla.errors import ErrorCode, OttlaError
 
 
@@ -66,4 +67,7 @@ def _edited(text: str, ending: str) -> str:
             ) from None
         if done.returncode:
             raise EditorError(f"{editor} exited with code {done.returncode}; nothing was changed")
-        return file.read_text(encoding="utf-8")
+        try:
+            return read_text(file, "the edited value", PLAN_BYTES_MAX)
+        except TextFileError as error:
+            raise EditorError(f"{error}; nothing was changed") from None

@@ -7,6 +7,7 @@ from ottla.cli import common
 from ottla.cli.handlers.dead_letters_output import as_time, key_text, shown
 from ottla.cli.terminal import as_line, echo
 from ottla.client.json_records import plain
+from ottla.common.commands import command_line
 from ottla.dead_letters.pending_retries import PendingRetry
 from ottla.records.record import Record
 from ottla.retries.core.attempts import OUTAGE
@@ -34,7 +35,7 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
     if any(retry.state == OUTAGE for retry in retries):
         echo(
             "Many keys fail in a row. This is treated as an outage: one record at a time is tried, and attempts do not "
-            f"count; `ottla retries give-up {group}` makes the records dead letters."
+            f"count; `{command_line('ottla retries give-up {}', group)}` makes the records dead letters."
         )
 
 

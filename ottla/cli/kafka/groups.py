@@ -10,6 +10,7 @@ import typer
 from ottla.cli.groups import CONSUMER_TYPES, STATES
 from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
 from ottla.cli.terminal import as_line, echo, write_data
+from ottla.common.commands import command_line
 
 SCENARIOS = ("to-earliest", "to-latest", "to-current")
 
@@ -86,7 +87,9 @@ async def _consumer_groups(admin: Any, named: Sequence[str]) -> list[str]:
     for name in named:
         try:
             if (await admin.describe_group(name)).type not in CONSUMER_TYPES:
-                raise ClientError(f"Group {name} is not a consumer group: see `ottla groups describe {name}`.")
+                raise ClientError(
+                    f"Group {name} is not a consumer group: see `{command_line('ottla groups describe {}', name)}`."
+                )
         except BrokerError as error:
             if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
                 raise

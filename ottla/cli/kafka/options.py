@@ -1,6 +1,7 @@
 """Options that all of Kafka's tools share, and the execution of their commands."""
 
 import argparse
+import json
 import re
 import textwrap
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -12,7 +13,8 @@ import typer
 from ottla.cli import common
 from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
 from ottla.client.security.client_settings import ClientConfigError, security_properties
-from ottla.common.properties import parse_properties
+from ottla.common.properties import read_properties
+from ottla.common.text_files import PLAN_BYTES_MAX, TextFileError, read_text
 
 IGNORED = "Accepted, but without effect."
 FILE = "A file of settings, with one key=value per line."
@@ -77,9 +79,21 @@ def properties(given: list[str] | None, config: Mapping[str, str] | None = None)
 def property_file(path: str) -> dict[str, str]:
     """Parse a `.properties` file, for argparse. Raises ArgumentTypeError."""
     try:
-        return parse_properties(Path(path).read_text("utf-8"))
-    except (OSError, UnicodeDecodeError) as error:
-        raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
+        return read_properties(Path(path))
+    except TextFileError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+
+
+def json_file(path: str) -> Any:
+    """Parse a JSON file, for argparse. Raises ArgumentTypeError."""
+    try:
+        return json.loads(read_text(Path(path), bytes_max=PLAN_BYTES_MAX))
+    except TextFileError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+    except RecursionError:
+        raise argparse.ArgumentTypeError(f"{path} is nested too deeply: a plan has four levels") from None
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"{path} cannot be read as JSON: {error}") from error
 
 
 def simple_class_name(parser: argparse.ArgumentParser, option: str, given: str, known: Sequence[str]) -> str:

@@ -1,14 +1,12 @@
 """`ottla kafka-delete-records` and `ottla kafka-leader-election`, which read partitions from a file."""
 
 import argparse
-import json
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Any
 
 import typer
 
-from ottla.cli.kafka.options import perform, tool_parser
+from ottla.cli.kafka.options import json_file, perform, tool_parser
 from ottla.cli.terminal import echo
 
 NAMES = "A JSON file: {0}"
@@ -21,11 +19,11 @@ def partitions_file(path: str) -> list[dict[str, Any]]:
     ArgumentTypeError.
     """
     try:
-        document = json.loads(Path(path).read_text("utf-8-sig"))
+        document = json_file(path)
         entries = document["partitions"]
         for entry in entries:
             entry["topic"], entry["partition"] = str(entry["topic"]), int(entry["partition"])
-    except (OSError, ValueError, KeyError, TypeError) as error:
+    except (OverflowError, ValueError, KeyError, TypeError) as error:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {type(error).__name__}: {error}") from error
     return list(entries)
 

@@ -5,13 +5,12 @@ import itertools
 import json
 import random
 from collections.abc import Collection
-from pathlib import Path
 from typing import Any
 
 import typer
 
 from ottla.cli.common import id_list
-from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
+from ottla.cli.kafka.options import IGNORED, json_file, one_of, perform, tool_parser
 from ottla.cli.kafka.partitions import named, partitions_file
 from ottla.cli.terminal import echo
 
@@ -69,8 +68,8 @@ def _ids(text: str) -> list[int]:
 
 def _topics_file(path: str) -> list[str]:
     try:
-        return [str(entry["topic"]) for entry in json.loads(Path(path).read_text("utf-8-sig"))["topics"]]
-    except (OSError, ValueError, KeyError, TypeError) as error:
+        return [str(entry["topic"]) for entry in json_file(path)["topics"]]
+    except (OverflowError, ValueError, KeyError, TypeError) as error:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
 
 

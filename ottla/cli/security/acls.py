@@ -1,6 +1,5 @@
 """`ottla acls`: adds, lists, removes and explains the rights of users."""
 
-import shlex
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -10,6 +9,7 @@ from ottla.cli.security import acl_options as options
 from ottla.cli.security import readable_copies
 from ottla.cli.terminal import echo
 from ottla.client.security.acl_roles import acl_operation
+from ottla.common.commands import command_line
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -178,9 +178,7 @@ def _print_explanation(requested: pb.Acl, response: pb.ExplainAccessResponse, *,
             f"ottla acls remove {_as_options(response.acl)}" if has_acl else f"ottla acls add {_as_options(requested)}"
         )
         if response.reason == NEEDS_CLUSTER_RIGHT.reason:
-            remedy = (
-                f"ottla acls add {shlex.join(['--allow', requested.principal, '--operation', 'alter', '--cluster'])}"
-            )
+            remedy = command_line("ottla acls add --allow {} --operation alter --cluster", requested.principal)
     facts = {
         "allowed": response.allowed,
         "reason": response.reason,
@@ -204,11 +202,11 @@ def _print_explanation(requested: pb.Acl, response: pb.ExplainAccessResponse, *,
 def _as_options(acl: pb.Acl) -> str:
     """Return the options with which `add` and `remove` name an ACL."""
     facts = options.acl_facts(acl)
-    words = [f"--{facts['permission']}", acl.principal, "--operation", facts["operation"], f"--{facts['resource']}"]
-    if acl.resource_type != pb.ACL_RESOURCE_TYPE_CLUSTER:
-        words.append(acl.resource_name)
-    if acl.pattern_type == pb.ACL_PATTERN_TYPE_PREFIXED:
-        words.append("--prefixed")
-    if acl.host != "*":
-        words += ["--host", acl.host]
-    return shlex.join(words)
+    resource = "--cluster" if acl.resource_type == pb.ACL_RESOURCE_TYPE_CLUSTER else f"--{facts['resource']} {{}}"
+    prefixed = "--prefixed" if acl.pattern_type == pb.ACL_PATTERN_TYPE_PREFIXED else ""
+    return command_line(
+        f"--{facts['permission']} {{}} --operation {facts['operation']} {resource} {prefixed} --host {{}}",
+        acl.principal,
+        *([] if resource == "--cluster" else [acl.resource_name]),
+        [] if acl.host == "*" else acl.host,
+    )

@@ -1,10 +1,10 @@
 """Finds the retry logs and dead letters in which a principal can read records of a topic that it may not read."""
 
-import shlex
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from ottla.client.security.acl_roles import TOPIC
+from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import is_retry_topic_of
@@ -40,11 +40,11 @@ async def warnings(admin: "Admin", denied: pb.Acl) -> list[str]:
     ]
     lines = []
     if readable:
-        words = ["--deny", principal, "--operation", "read", *(word for copy in readable for word in ("--topic", copy))]
+        command = command_line("ottla acls add --deny {} --operation read --topic {}", principal, readable)
         lines.append(
             f"warning: {principal} can read failed records of {name} in {', '.join(readable)}. This denies it:"
         )
-        lines.append(f"  ottla acls add {shlex.join(words)}")
+        lines.append(f"  {command}")
     if len(copies) > COPIES_MAX:
         lines.append(f"warning: did not check {counted(len(copies) - COPIES_MAX, 'more topic')} with copies of {name}")
     future = await admin.explain_access(principal, "read", TOPIC, topic_names.dead_letters("any-new-group"), host=host)

@@ -1,11 +1,12 @@
 """`ottla users`: creates, lists and deletes users with passwords, and changes their passwords."""
 
+import io
 import os
 import re
 import secrets
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated, NamedTuple, cast
 
 import typer
 
@@ -15,6 +16,7 @@ from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
 from ottla.client.security.user_login import toml_text
 from ottla.common.secret import Secret
+from ottla.common.text_files import PASSWORD_BYTES_MAX, TextFileError, decode_text, read_text
 from ottla.errors import ErrorCode
 
 if TYPE_CHECKING:
@@ -145,16 +147,27 @@ def read_password(file: Path | None, *, generate: bool) -> str:
         return secrets.token_urlsafe(PASSWORD_BYTES)
     if file is None and sys.stdin.isatty():
         return str(typer.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
-    source = "standard input" if file is None else str(file)
+    # The path may be the password itself.
+    source = "standard input" if file is None else "the file of --password-file"
     try:
-        line = sys.stdin.readline() if file is None else file.read_text("utf-8").partition("\n")[0]
-        password = line.removeprefix("\ufeff").rstrip("\r\n")
-        password.encode()
-    except UnicodeError:
-        common.fail(f"the password in {source} is not UTF-8")
+        if file is None:
+            text = decode_text(_first_input(), source, PASSWORD_BYTES_MAX)
+        else:
+            text = read_text(file, source, PASSWORD_BYTES_MAX)
+    except TextFileError as error:
+        common.fail(str(error))
+    password = text.partition("\n")[0]
     if not password:
         common.fail(f"{source} has no password: write it into the first line, or use --generate")
     return password
+
+
+def _first_input() -> bytes:
+    """Return at least the first line. The writer may keep the pipe open, and in UTF-16 a line ends after its LF."""
+    data, stream = b"", cast("io.BufferedReader", sys.stdin.buffer)
+    while b"\n" not in data and (more := stream.read1(PASSWORD_BYTES_MAX + 1 - len(data))):
+        data += more
+    return data
 
 
 async def _exists(admin: "Admin", name: str) -> bool:

@@ -12,6 +12,7 @@ from ottla.client.security.client_settings import BOOTSTRAP, ClientConfigError, 
 from ottla.client.security.credentials import ClientCredentials
 from ottla.common.clock import real_time
 from ottla.common.secret import Secret
+from ottla.common.text_files import TextFileError, parse_toml, read_text
 
 log = logging.getLogger("ottla")
 
@@ -87,21 +88,15 @@ class ClientConfig:
             if earlier is not None and earlier.tls is not None and credentials.tls is None:
                 raise ClientConfigError("it no longer uses TLS: restart the client if that is intended")
             return settings, credentials
-        except (ClientConfigError, CertificateError) as error:
+        except (ClientConfigError, CertificateError, TextFileError) as error:
             raise ClientConfigError(f"{self._file or 'client configuration'}: {error}") from None
 
     def _from_file(self) -> dict[str, object]:
         if self._file is None:
             return {}
-        import tomllib
-
         try:
-            return tomllib.loads(self._file.read_text(encoding="utf-8-sig"))
-        except OSError as error:
-            raise ClientConfigError(f"the file cannot be read: {error.strerror}") from None
-        except UnicodeDecodeError:
-            raise ClientConfigError("the file is not UTF-8 text") from None
-        except tomllib.TOMLDecodeError as error:
+            return parse_toml(read_text(self._file, "the file"))
+        except ValueError as error:
             raise ClientConfigError(f'the file is not TOML, with lines such as "key" = "value": {error}') from None
 
 

@@ -13,6 +13,7 @@ from ottla.client.security.client_settings import ClientConfigError
 from ottla.common.clock import real_time
 from ottla.common.http_proxy import is_loopback
 from ottla.common.secret import Secret
+from ottla.common.text_files import TextFileError, read_secret
 
 if TYPE_CHECKING:
     from ottla.certificates.key_material import KeyMaterial
@@ -111,15 +112,7 @@ class ClientCredentials:
 def _read_secret(settings: Mapping[str, Secret], key: str) -> Secret:
     if key not in settings:
         return Secret()
-    path = Path(settings[key].reveal())
     try:
-        with path.open("rb") as file:
-            text = file.read(SECRET_BYTES_MAX).decode().rstrip("\r\n")
-    except OSError as error:
-        # The value may be the secret itself, under the wrong key.
-        raise ClientConfigError(f"the file of {key} cannot be read: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise ClientConfigError(f"{key} ({path}) is not UTF-8 text") from None
-    if not text:
-        raise ClientConfigError(f"{key} ({path}) is empty")
-    return Secret(text)
+        return Secret(read_secret(Path(settings[key].reveal()), key, SECRET_BYTES_MAX))
+    except TextFileError as error:
+        raise ClientConfigError(str(error)) from None

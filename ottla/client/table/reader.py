@@ -40,6 +40,7 @@ from ottla.client.table.holds import Holds
 from ottla.client.table.state import MIN_DELETE_RETENTION_MS, Retention, TableState
 from ottla.client.table.watcher import Watcher
 from ottla.common.clock import wall_ms
+from ottla.common.commands import command_line
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2, common_pb2
@@ -170,7 +171,7 @@ class TableReader:
             return error
         message = (
             f"the topic {self._topic} does not exist: create it with "
-            f"`ottla topics create {self._topic} --config cleanup.policy=compact`"
+            f"`{command_line('ottla topics create {} --config cleanup.policy=compact', self._topic)}`"
         )
         return BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_UNKNOWN_TOPIC_OR_PARTITION, message=message))
 

@@ -11,6 +11,7 @@ from typing import NamedTuple, Self
 
 from ottla.client.errors import MisplacedKeyError, UnreadableRecordsError
 from ottla.client.table.watcher import Watcher
+from ottla.common.commands import command_line
 from ottla.records.key_partition import partition_for_key
 from ottla.records.placeholders import HEADER as PLACEHOLDER_HEADER
 from ottla.v1 import messaging_pb2 as pb
@@ -124,7 +125,8 @@ def misplaced_key(topic: str, key: bytes, found: list[int], partition_count: int
         f"the key {key!r:.60} {problem}. A producer has used another partitioner, such as librdkafka's default instead "
         "of partitioner=murmur2_random, or has written after partitions were added. Stop that producer. Then send the "
         f"right value with `producer.send(topic, value, key=key, partition={home})`, and after it the value None to "
-        f"partition {others}. Or put all keys right in a new topic, with `ottla topics copy {topic} NEW`",
+        f"partition {others}. Or put all keys right in a new topic, with "
+        f"`{command_line('ottla topics copy {} NEW', topic)}`",
         key,
         found,
         home,
@@ -155,12 +157,13 @@ class Retention(NamedTuple):
         if self.deleted_by and not allow_expiry:
             return (
                 f"{topic} deletes records by {self.deleted_by}, so a table would lose keys that are not written again: "
-                f"run `ottla topics alter {topic} --config cleanup.policy=compact`, or pass allow_expiry=True to a "
+                f"run `{command_line('ottla topics alter {} --config cleanup.policy=compact', topic)}`"
+                ", or pass allow_expiry=True to a "
                 "table whose keys may expire"
             )
         if self.delete_retention_ms < MIN_DELETE_RETENTION_MS:
             return (
                 f"{topic} has delete.retention.ms={self.delete_retention_ms}, so a table could miss that a key was "
-                f"deleted: run `ottla topics alter {topic} --config delete.retention.ms=86400000`"
+                f"deleted: run `{command_line('ottla topics alter {} --config delete.retention.ms=86400000', topic)}`"
             )
         return ""

@@ -1,13 +1,13 @@
 """Lists, shows, edits, redrives and discards dead letters."""
 
 import asyncio
-import shlex
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import NoParameters, route
 from ottla.cluster.security.caller import Caller
+from ottla.common.commands import command_line
 from ottla.common.concurrency import wait_for_futures
 from ottla.console_worker.administration.requests import ChangeResult
 from ottla.console_worker.failures.dead_letter_messages import (
@@ -107,7 +107,7 @@ class DeadLetterOperations:
         if not (await self.show_dead_letter(caller, request)).is_editable:
             raise InvalidRequestError(
                 f"the console edits only dead letters that wait, and whose value it shows completely, as text and "
-                f"without masking; use `ottla dead-letters edit {shlex.quote(request.group)} {request.number}`"
+                f"without masking; use `{command_line('ottla dead-letters edit {} {}', request.group, request.number)}`"
             )
         async with DeadLetters(request.group, bootstrap=self._bootstrap) as dead_letters:
             await dead_letters.edit(request.number, request.value.encode())

@@ -9,11 +9,10 @@ import msgspec
 
 from ottla.client.json_records import plain
 from ottla.client.records import ConsumerRecord
+from ottla.common.spreadsheets import as_cell
 from ottla.console_worker.messages.masking import MASKED
 from ottla.console_worker.messages.payloads import STRUCTURED, ChosenFormat, Payload
 from ottla.console_worker.messages.record_viewer import RecordViewer
-
-FORMULA_STARTS = ("=", "+", "-", "@", "＝", "＋", "－", "＠")
 
 
 class JsonLinesFile:
@@ -59,7 +58,7 @@ class CsvFile:
             MASKED if value.format == "hidden" else value.as_text(),
             msgspec.json.encode(headers).decode(),
         )
-        return _csv_row([record.partition, record.offset, record.timestamp_ms, *map(_without_formula, texts)])
+        return _csv_row([record.partition, record.offset, record.timestamp_ms, *map(as_cell, texts)])
 
 
 def _as_json(payload: Payload) -> Any:
@@ -69,10 +68,6 @@ def _as_json(payload: Payload) -> Any:
     if payload.format == "hex":
         return plain(payload.content)
     return MASKED if payload.format == "hidden" else payload.content
-
-
-def _without_formula(text: str) -> str:
-    return "'" + text if text.startswith(("\t", "\r", "\n")) or text.lstrip().startswith(FORMULA_STARTS) else text
 
 
 def _csv_row(cells: Sequence[object]) -> bytes:

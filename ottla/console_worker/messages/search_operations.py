@@ -12,6 +12,7 @@ from ottla.cluster.console.routes import Download, route
 from ottla.cluster.console.worker_protocol import WorkerSettings
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.security.caller import Caller
+from ottla.common.commands import command_line
 from ottla.console_worker.messages.labeled_records import LABELS
 from ottla.console_worker.messages.record_files import CsvFile, JsonLinesFile
 from ottla.console_worker.messages.record_matcher import RecordMatcher
@@ -110,7 +111,8 @@ class MessageSearchOperations:
         """Return the matches of a search as JSON lines or CSV. The download fails if a record is unreadable."""
         if not self._may_download:
             raise DownloadRefusedError(
-                f"downloads are switched off (console.download.enable): use `ottla consume {request.topic}`"
+                "downloads are switched off (console.download.enable): use "
+                f"`{command_line('ottla consume {}', request.topic)}`"
             )
         file = (CsvFile if request.file_format == "csv" else JsonLinesFile)(self._viewer, request.format)
         return Download(

@@ -108,11 +108,11 @@ def test_a_group_without_members_does_not_change_the_health() -> None:
     assert (len(stopped), health_of(3, stopped).level) == (1, "ok")
 
 
-def test_the_name_of_a_group_cannot_extend_a_recommended_command() -> None:
-    name = "a; rm -rf ~ `ottla x` $(id)/?"
+@pytest.mark.parametrize(("name", "word"), [("a; ls ~ $(id)/?", "a; ls ~ $(id)/?"), ("a `ottla x`", "NAME")])
+def test_the_name_of_a_group_cannot_extend_a_recommended_command(name, word) -> None:
     (problem,) = group_problems(replace(summary((50, 50), (10, 10)), group=name))
     (command,) = re.findall("`([^`]+)`", problem.advice)
-    assert shlex.split(command) == ["ottla", "groups", "describe", name.replace("`", "?")]
+    assert shlex.split(command) == ["ottla", "groups", "describe", word]
     assert re.fullmatch(r"/groups/[\w%~-]+", problem.page)
 
 

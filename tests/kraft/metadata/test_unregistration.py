@@ -54,7 +54,7 @@ def test_the_last_complete_replica_cannot_be_unregistered_before_an_unclean_elec
     lab.fence(2, 3)
     assert (lab.partition("t").isr, lab.partition("t").elr) == ((), (3,))
     lab.start(2)
-    way_out = r"of 1 partition \(t\): start it; .* its data: `ottla topics elect --unclean t`"
+    way_out = r"of 1 partition \(t\): start it; .* its data: `ottla topics elect t --unclean`"
     with pytest.raises(InvalidRequestError, match=way_out):
         lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
     lab.call(ElectLeaders(unclean=True, partitions=(("t", 0),)), replies.LeadersElected)
@@ -83,7 +83,7 @@ def test_the_recommended_commands_do_not_rely_on_unregistered_brokers() -> None:
     lab.create("t", (2, 3))
     lab.fence(2, 3)
     lab.unregister(2)
-    with pytest.raises(InvalidRequestError, match=r"reassign t --move-off 3`, `.* elect --unclean"):
+    with pytest.raises(InvalidRequestError, match=r"reassign t --move-off 3`, `.* elect t --unclean"):
         lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
     move = Reassignment(topic="t", partition=0, replicas=(1,))
     lab.call(AlterPartitionReassignments(reassignments=(move,)), replies.ReassignmentsAltered)

@@ -15,6 +15,16 @@ from ottla.cli.main.program import app
 ROOT = Path(__file__).parents[3]
 SOURCES = ("cluster", "kraft", "storage", "ottla")
 COMMAND = re.compile(r"`(ottla [^`]+)`")
+BUILT = re.compile(r"""command_line\(\s*["'](ottla [^"']+)["'],""")
+WITH_NUMBERS = {
+    "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2",
+    "ottla cluster raise-level {}",
+    "ottla quorum remove {}",
+    "ottla topics reassign --move-off {}",
+    "ottla topics reassign --move-off {} --wait",
+    "ottla topics reassign --replication-factor {} --wait",
+}
+"""The commands that need no quotes."""
 
 
 class Recommended(NamedTuple):
@@ -54,7 +64,7 @@ COMMANDS = {
     "ottla cluster configs --set cluster.defaults=ottla": Recommended(
         "ottla cluster configs --set cluster.defaults=ottla", RETENTION
     ),
-    "ottla cluster configs --set {}={}": Recommended(
+    "ottla cluster configs --set {}": Recommended(
         "ottla cluster configs --set num.partitions=7", f"{STATES}::test_an_ignored_setting_can_be_given_to_the_cluster"
     ),
     "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
@@ -71,6 +81,15 @@ COMMANDS = {
         "tests/integration/test_host_nodes.py::test_a_secure_cluster_needs_certificates_that_name_all_nodes",
     ),
     "ottla acls list": Recommended("ottla acls list"),
+    "ottla acls add --allow {} --operation alter --cluster": Recommended(
+        "ottla acls add --allow User:anna --operation alter --cluster"
+    ),
+    "ottla acls add --deny {} --operation read --topic {}": Recommended(
+        "ottla acls add --deny User:anna --operation read --topic billing.dead-letters"
+    ),
+    "ottla export --bootstrap-server HOST:9092 --output topics.toml": Recommended(
+        "ottla export --bootstrap-server kafka:9092 --output topics.toml"
+    ),
     # Backups.
     "ottla backup list": Recommended("ottla backup list"),
     "ottla backup verify": Recommended("ottla backup verify"),
@@ -90,7 +109,6 @@ COMMANDS = {
     ),
     # Topics.
     "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
-    "ottla topics create %s": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla topics create {} --config cleanup.policy=compact": Recommended(
         "ottla topics create seats --config cleanup.policy=compact", TABLE_TOPIC
     ),
@@ -114,12 +132,12 @@ COMMANDS = {
         "ottla topics alter orders --partitions 3",
         f"{STATES}::test_a_topic_can_be_given_the_partitions_that_stray_logs_need",
     ),
-    "ottla topics alter {} --config max.message.bytes={}": Recommended(
+    "ottla topics alter {} --config {}": Recommended(
         "ottla topics alter orders --config max.message.bytes=2000000",
         f"{STATES}::test_a_record_that_is_too_long_names_the_limit_that_takes_it",
     ),
     "ottla topics describe --unavailable": Recommended("ottla topics describe --unavailable", OPERATIONS),
-    "ottla topics elect --unclean {}": Recommended("ottla topics elect --unclean orders bills", REFUSALS),
+    "ottla topics elect {} --unclean": Recommended("ottla topics elect orders bills --unclean", REFUSALS),
     "ottla topics reassign {} --move-off {}": Recommended("ottla topics reassign orders --move-off 3", REFUSALS),
     "ottla topics reassign --move-off {}": Recommended(
         "ottla topics reassign --move-off 4",
@@ -145,11 +163,11 @@ COMMANDS = {
     "ottla groups describe --all-groups": Recommended("ottla groups describe --all-groups"),
     "ottla groups delete --idle-for 30d": Recommended("ottla groups delete --idle-for 30d"),
     "ottla groups list": Recommended("ottla groups list"),
-    "ottla groups delete-offsets {} {}": Recommended(
+    "ottla groups delete-offsets {} --topic {}": Recommended(
         "ottla groups delete-offsets billing --topic gone --topic lost",
         f"{STATES}::test_commands_recommended_by_a_group_diagnosis_work",
     ),
-    "ottla groups reset-offsets {} {} --to-earliest --execute": Recommended(
+    "ottla groups reset-offsets {} --topic {} --to-earliest --execute": Recommended(
         "ottla groups reset-offsets billing --topic orders --to-earliest --execute",
         f"{STATES}::test_commands_recommended_by_a_group_diagnosis_work",
     ),
@@ -161,7 +179,7 @@ COMMANDS = {
     "ottla dead-letters list {}": Recommended("ottla dead-letters list billing"),
     "ottla dead-letters redrive {} {}": Recommended("ottla dead-letters redrive billing 12", OPERATIONS),
     "ottla dead-letters edit {} {}": Recommended("ottla dead-letters edit billing 12"),
-    "ottla cluster accept-loss {} --partition {} --offsets {}-{}": Recommended(
+    "ottla cluster accept-loss {} --partition {} --offsets {}": Recommended(
         "ottla cluster accept-loss payments --partition 0 --offsets 4-4",
         "tests/ottla/cli/test_repair.py::test_a_scrub_repairs_what_it_can_and_names_the_command_for_the_rest",
     ),
@@ -173,7 +191,6 @@ COMMANDS = {
     # Clusters on one machine.
     "ottla local init": Recommended("ottla local init"),
     "ottla local up": Recommended("ottla local up"),
-    "ottla local up{}": Recommended("ottla local up --dir here"),
     "ottla local up --dir {}": Recommended("ottla local up --dir here"),
     "ottla local start {} --dir {}": Recommended("ottla local start 1 --dir here", HANGING_NODE),
     "ottla local kill {} --dir {}": Recommended("ottla local kill 1 --dir here", HANGING_NODE),
@@ -228,12 +245,23 @@ def recommended() -> set[str]:
     found = set()
     for folder in SOURCES:
         for path in (ROOT / folder).rglob("*.py"):
-            for text in _said(ast.parse(path.read_text(encoding="utf-8"))):
+            source = path.read_text(encoding="utf-8")
+            found.update(BUILT.findall(source))
+            for text in _said(ast.parse(source)):
                 found.update(COMMAND.findall(text))
     for path in (ROOT / "deploy/monitoring").rglob("*.yml"):
         text = re.sub(r"{{[^}]*}}", "{}", path.read_text(encoding="utf-8"))
         found.update(COMMAND.findall(text))
     return found
+
+
+@pytest.mark.level("ci")
+def test_names_get_into_commands_only_through_command_line() -> None:
+    sources = (path.read_text(encoding="utf-8") for folder in SOURCES for path in (ROOT / folder).rglob("*.py"))
+    texts = (text for source in sources if "`ottla " in source for text in _said(ast.parse(source)))
+    assert {
+        command for text in texts for command in COMMAND.findall(text) if re.search("{}|%s", command)
+    } <= WITH_NUMBERS
 
 
 def parse(words: Sequence[str]) -> None:

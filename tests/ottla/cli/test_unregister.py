@@ -24,7 +24,7 @@ def test_each_refusal_names_the_next_command(ottla: Ottla, cluster: LocalCluster
     ottla("quorum remove 3")
     last = ottla("cluster unregister 3")
     assert last.code == 1
-    for command in ("topics reassign alone --move-off 3", "topics elect --unclean alone"):
+    for command in ("topics reassign alone --move-off 3", "topics elect alone --unclean"):
         assert f"`ottla {command}`" in last.err
         assert ottla(f"{command}{' --yes' * ('elect' in command)}").code == 0
     gone = ottla("cluster unregister 3")

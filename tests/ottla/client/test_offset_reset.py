@@ -1,9 +1,12 @@
 """Offset resets choose the same targets as kafka-consumer-groups."""
 
+import csv
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ottla.cli.reset_offsets import _offsets_of
 from ottla.client.errors import ClientError
 from ottla.client.offset_reset import (
     Known,
@@ -90,3 +93,41 @@ def test_topics_with_partitions() -> None:
     assert chosen("orders:0,2") == ("orders", [0, 2])
     with pytest.raises(ValueError, match="is invalid; write orders"):
         chosen("orders:a")
+
+
+@given(st.text("a=@-' ;,\"\t", min_size=1, max_size=4))
+def test_a_name_stays_text_in_a_spreadsheet_and_is_imported_again(group):
+    moves = [Move(group, TopicPartition("-orders", 0), -1, 5)]
+    text = exported(moves, with_group=True, for_spreadsheets=True)
+    for delimiter in ",;\t":
+        cells = next(csv.reader([text], delimiter=delimiter))
+        assert not any(cell.lstrip().startswith(("=", "@", "-")) for cell in cells)
+    assert imported(text, [group]) == {group: {TopicPartition("-orders", 0): 5}}
+
+
+def test_the_export_of_kafkas_tool_keeps_every_name():
+    text = exported([Move("=1", TopicPartition("-a", 0), -1, 5)], with_group=True)
+    assert text == "=1,-a,0,5\n"
+    assert imported(text, ["=1"]) == {"=1": {TopicPartition("-a", 0): 5}}
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("other,orders,0,1\n", "no offsets for group g, but for other"),
+        (",,\n", "no offsets for group g"),
+        ("orders,0,1\norders,1,1,234\n", "line 2"),
+        ("g,orders,0,1\nTotal,,0,1\n", "line 2"),
+        ("orders,0,1\norders,0,2\n", "an earlier line 1"),
+    ],
+)
+def test_a_file_that_would_not_be_applied_as_written_is_refused(text, cause):
+    with pytest.raises(ClientError, match=cause):
+        _offsets_of(["g"], text, are_named=True)
+
+
+@pytest.mark.parametrize(
+    "text", ["g;orders;0;5\n", "g\torders\t0\t5", "g,orders,0,5,\n,,,,\n", '"g","orders","0","5"\n']
+)
+def test_a_file_from_a_spreadsheet_is_imported(text):
+    assert imported(text, ["g"]) == {"g": {TopicPartition("orders", 0): 5}}

@@ -59,7 +59,7 @@ def test_notes_name_what_the_file_lacks() -> None:
         strict=True,
     ):
         assert words in note
-    parsed = parse(to_toml(file, notes).encode(), "t.toml")
+    parsed = parse(to_toml(file, notes), "t.toml")
     assert (parsed.topics, parsed.acls, parsed.quotas) == (file.topics, [], {})
 
 
@@ -68,7 +68,7 @@ def test_a_refused_setting_that_decides_which_records_exist_stops_the_file(key: 
     file, (note,) = export(ClusterSnapshot({"t": described({key: "-7"})}))
     assert note.startswith("CHANGE THIS SETTING")
     with pytest.raises(TopicFileError, match=rf"t.toml:\d+: {key}='-7'"):
-        parse(to_toml(file, [note]).encode(), "t.toml")
+        parse(to_toml(file, [note]), "t.toml")
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ottla.common.text_files import decode_text
 from ottla.topic_files.model import TopicFileError
 from ottla.topic_files.parsing import parse
 
@@ -36,7 +37,7 @@ ACL = '[[acls]]\nprincipal = "User:a"\ndeny = ["read"]\n'
 
 def errors(text: str) -> list[str]:
     with pytest.raises(TopicFileError) as raised:
-        parse(text.encode(), "t.toml")
+        parse(text, "t.toml")
     return [line.strip() for line in str(raised.value).splitlines()]
 
 
@@ -91,7 +92,9 @@ def test_invalid_input_is_refused(text: str, error: str) -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_files_of_windows_are_read(encoding: str) -> None:
     text = '[[topics]]\r\nname = "a"\r\n"retention.ms" = "+007"\r\npreallocate = true\r\n'
-    assert parse(text.encode(encoding), "t.toml").topics == {"a": {"retention.ms": "7", "preallocate": "true"}}
+    assert parse(decode_text(text.encode(encoding), "t.toml"), "t.toml").topics == {
+        "a": {"retention.ms": "7", "preallocate": "true"}
+    }
 
 
 KEYS = "name partitions retention.ms principal topic cluster host allow deny user ip-default producer_byte_rate"
@@ -105,7 +108,7 @@ VALUES = ['"a"', '"User:a"', "1", "-1", "1e400", "9" * 400, "true", "[]", '["rea
 def test_values_of_any_type_give_an_error_or_a_file(section: str, values: dict[str, str]) -> None:
     text = "\n".join([f"[[{section}]]", *(f"{key} = {value}" for key, value in values.items())])
     try:
-        file = parse(text.encode(), "t.toml")
+        file = parse(text, "t.toml")
     except TopicFileError as error:
         assert "t.toml:" in str(error)  # noqa: PT017 - both outcomes are valid
     else:

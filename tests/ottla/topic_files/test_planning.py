@@ -14,7 +14,7 @@ def acl(text: str) -> Acl:
     permission, principal, key, name = text.split()
     value = "true" if key == "cluster" else f'"{name}"'
     table = f'[[acls]]\nprincipal = "{principal}"\n{key} = {value}\n{permission} = ["read"]'
-    return parse(table.encode(), "t.toml").acls[0]
+    return parse(table, "t.toml").acls[0]
 
 
 def with_acls(*texts: str) -> ClusterSnapshot:

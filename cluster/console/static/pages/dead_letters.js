@@ -1,6 +1,6 @@
 // The records that handlers have given up: all groups that have any, or those of one group.
 import { Ago, Badge, Card, Choice, Empty, Loaded, Page } from "../ui/components.js";
-import { number, plural } from "../ui/format.js";
+import { commandLine, number, plural } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
 import { html, useState } from "../ui/preact.js";
@@ -84,7 +84,7 @@ function OfGroup({ group }) {
       ${() => html`<${parts.Filters} list=${list}>
           <${Choice} label="Status" options=${STATUSES} value=${status} onChange=${(each) => setQuery({ status: each, start: "" })} />
         <//>
-        <${parts.Coverage} coverage=${list.coverage} command="ottla dead-letters list ${parts.shellWord(group)}" />
+        <${parts.Coverage} coverage=${list.coverage} command=${commandLine("ottla dead-letters list {}", group)} />
         <${Paging} list=${list} start=${start} />
         <${Card} flush><${Table} label="Dead letters" columns=${COLUMNS} rows=${list.rows} rowKey=${(row) => row.number} fixed empty=${empty} /><//>
         ${verdict && html`<${DecideAll} group=${group} verdict=${verdict} list=${list} filter=${filter} onClose=${() => setVerdict()} />`}

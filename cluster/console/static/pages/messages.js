@@ -2,7 +2,7 @@
 import { API } from "../ui/api.js";
 import { Card, Choice, Empty, Failure, Meter, Notice, TopicPage } from "../ui/components.js";
 import { DialogButton } from "../ui/dialog.js";
-import { dateTime, number, plural, sentence } from "../ui/format.js";
+import { commandLine, dateTime, number, plural, sentence } from "../ui/format.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
 import { html, loadStyles, useEffect, useMemo, useRef, useStore } from "../ui/preact.js";
 import { PayloadPreview, visible } from "../ui/record.js";
@@ -77,7 +77,7 @@ function NoRecords({ topic, state, hasConditions, isLive }) {
   if (state.isSearching) return html`<p class=${state.last ? "empty muted" : "loading"}>No match yet.</p>`;
   if (state.error || !state.last) return null;
   if (hasConditions) return html`<${Empty} title="No record matches">${isLive && "New matches appear here."}<//>`;
-  return html`<${Empty} title="This topic has no records" command=${`echo hello | ottla produce ${topic}`}>
+  return html`<${Empty} title="This topic has no records" command=${commandLine("echo hello | ottla produce {}", topic)}>
     ${isLive && "New records appear here."}
   <//>`;
 }

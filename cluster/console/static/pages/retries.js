@@ -2,7 +2,7 @@
 import { request, useRequest } from "../ui/api.js";
 import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page } from "../ui/components.js";
 import { ActionButton, Dialog, FormDialog, toast } from "../ui/dialog.js";
-import { number, plural } from "../ui/format.js";
+import { commandLine, number, plural } from "../ui/format.js";
 import { now, useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
 import { html, useState } from "../ui/preact.js";
@@ -118,7 +118,7 @@ function OfGroup({ group }) {
   return html`<${parts.GroupFailuresPage} group=${group} kind="Retries" other=${{ label: "Group's dead letters", href: "/dead-letters" }} actions=${actions}>
     <${Loaded} result=${result}>
       ${({ rows, matching, coverage }) => html`<${parts.Filters} list=${list} />
-        <${parts.Coverage} coverage=${coverage} command="ottla retries list ${parts.shellWord(group)}" />
+        <${parts.Coverage} coverage=${coverage} command=${commandLine("ottla retries list {}", group)} />
         ${rows.some((each) => each.state === "outage") &&
         html`<${Notice} tone="critical" title="The handler is failing for many keys.">
           The app treats this as an outage: it tries one record at a time, and these attempts do not count

@@ -3,7 +3,7 @@ import { useRequest } from "../ui/api.js";
 import { Chart } from "../ui/chart.js";
 import { Card, Choice, Empty, Loaded, Stat, Stats, TopicPage } from "../ui/components.js";
 import { DialogButton } from "../ui/dialog.js";
-import { byteRate, bytes, duration, number, plural, rate } from "../ui/format.js";
+import { byteRate, bytes, commandLine, duration, number, plural, rate } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { path, useQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
@@ -57,7 +57,7 @@ function History({ topic }) {
 }
 
 function Readers({ topic, groups, unknown }) {
-  const empty = html`<${Empty} title="No group has offsets in this topic." unknown=${unknown} command="ottla consume ${topic} --group my-group" />`;
+  const empty = html`<${Empty} title="No group has offsets in this topic." unknown=${unknown} command=${commandLine("ottla consume {} --group my-group", topic)} />`;
   return html`<${Card} title="Groups that read it" flush>
     <div class="readers">
       <${Table} label="Groups" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-lag" sortParameter="groups" empty=${empty} />

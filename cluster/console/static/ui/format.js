@@ -105,3 +105,16 @@ export function parseDateTime(text) {
 export function sentence(text) {
   return text.replace(/^[a-z]+(?= )/, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.!?]$/, "$&.");
 }
+
+/** Returns a command to paste into any shell, with `name` in place of {}. The rules are those of common/commands.py. */
+export function commandLine(template, name) {
+  const word = shellWord(name);
+  return name.startsWith("-") ? `${template.replace(" {}", "")} -- ${word}` : template.replace("{}", () => word);
+}
+
+function shellWord(name) {
+  if (/^[\p{L}\p{N}_./][\p{L}\p{N}_./:=+-]*$/u.test(name)) return name;
+  if (/(?! )[\p{C}\p{Z}]/u.test(name)) return "NAME";
+  if (!/["“”„`$!%]|\\\\|\\$/.test(name)) return `"${name}"`;
+  return /['‘’‚‛`&|<>]/.test(name) ? "NAME" : `'${name}'`;
+}

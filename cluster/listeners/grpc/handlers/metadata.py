@@ -7,6 +7,7 @@ from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.listeners.kafka.addresses import kafka_listener
+from ottla.common.commands import command_line
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 from ottla.kraft.metadata.records import BrokerEndpoint, ResourceType
@@ -77,7 +78,8 @@ def _topic_or_error(image: MetadataImage, name: str, *, certain: bool) -> pb.Top
         return _topic(image, topic)
     error = (
         UnknownTopicError(
-            f"there is no topic {name!r}: create it with `ottla topics create {name}`, or check `ottla topics list`"
+            f"there is no topic {name!r}: create it with `{command_line('ottla topics create {}', name)}`"
+            ", or check `ottla topics list`"
         )
         if certain
         else UnknownTopicOrPartitionError(f"this node does not know the topic {name!r}, and no controller is available")

@@ -87,11 +87,6 @@ export function Coverage({ coverage: { unread, skipped, problems }, command }) {
     <//>`}`;
 }
 
-/** Returns a name as one word of a shell command. */
-export function shellWord(name) {
-  return /^[\w.-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`;
-}
-
 export function Cause({ exception, message }) {
   return html`<span title=${`${exception} ${message}`}><b>${shortName(exception)}</b> <span class="muted">${message}</span></span>`;
 }

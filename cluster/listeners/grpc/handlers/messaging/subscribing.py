@@ -9,6 +9,7 @@ from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.nacks import NegativeAck
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
+from ottla.common.commands import command_line
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
 
@@ -53,7 +54,9 @@ async def check_topics(
             f"this node does not know the topic {missing[0]!r}, and no controller is available: try another node"
         )
     if missing:
-        raise UnknownTopicError(f"there is no topic {missing[0]!r}: `ottla topics create {missing[0]}` creates it")
+        raise UnknownTopicError(
+            f"there is no topic {missing[0]!r}: `{command_line('ottla topics create {}', missing[0])}` creates it"
+        )
 
 
 def checked_nack(nack: pb.Nack) -> NegativeAck:
