@@ -29,12 +29,13 @@ class Printer:
     def show(self, records: Sequence[ConsumerRecord]) -> None:
         """Print records and flush, because another program may read the output."""
         if self._json:
-            self._out.writelines(encode(record) + b"\n" for record in records)
+            parts = [encode(record) + b"\n" for record in records]
         else:
             escaped = for_output if sys.stdout.isatty() else bytes
-            self._out.writelines(
-                part if isinstance(part, bytes) else escaped(part(record)) for record in records for part in self._parts
-            )
+            parts = [
+                part if isinstance(part, bytes) else escaped(part(each)) for each in records for part in self._parts
+            ]
+        self._out.write(b"".join(parts))
         self._out.flush()
 
 
