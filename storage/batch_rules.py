@@ -15,7 +15,15 @@ from ottla.records.batch import (
     iter_validated,
     set_timestamps,
 )
-from ottla.records.compression import MAGIC_BYTES, Compression, codec, decompress, max_decompressed_bytes
+from ottla.records.buffer import Buffer
+from ottla.records.compression import (
+    MAGIC_BYTES,
+    MAX_DECOMPRESSED_BYTES,
+    Compression,
+    codec,
+    decompress,
+    may_exceed_limit,
+)
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import RECORD_BYTES_MIN, keyed_records, read_varint
 from ottla.storage.errors import BatchTooLargeError, InvalidTimestampError
@@ -26,6 +34,8 @@ DECODED_RECORDS_MAX = 50_000
 """The maximum number of records decoded per append, which takes a tenth of a second in a thread. A megabyte of usual
 records has fewer, but a few hundred crafted bytes can contain a million.
 """
+RATIO_LIMIT, RATIO_FREE_BYTES = 1000, 8 << 20
+"""They limit how many records a compressed batch may claim to have, because each takes an offset."""
 BATCHES_MAX = 2000
 """The maximum number of batches per append: they get their offsets in one step, which blocks the event loop."""
 
@@ -75,7 +85,18 @@ def validated(data: bytearray, config: LogConfig, now_ms: int) -> list[tuple[int
                     f"settings: send at most {DECODED_RECORDS_MAX} at a time"
                 )
             batches[index] = position, _validate_records(data, position, header, config, now_ms)
+        elif may_be_too_large(data, position, header):
+            try:
+                decompress(Compression(header.compression), data[position + HEADER_BYTES : position + header.size])
+            except CorruptBatchError as error:
+                raise undecodable(error) from error
     return batches
+
+
+def may_be_too_large(data: Buffer, position: int, header: BatchHeader) -> bool:
+    """Return whether only decompressing a batch can show that readers will be able to."""
+    kind = header.attributes & COMPRESSION_MASK
+    return bool(kind) and may_exceed_limit(kind, memoryview(data)[position + HEADER_BYTES : position + header.size])
 
 
 def undecodable(error: CorruptBatchError) -> InvalidRecordError:
@@ -100,7 +121,7 @@ def _check_header(header: BatchHeader, config: LogConfig) -> None:
     room = header.size - HEADER_BYTES
     if attributes & COMPRESSION_MASK:
         codec(header.compression)
-        room = max_decompressed_bytes(room)
+        room = min(MAX_DECOMPRESSED_BYTES, max(RATIO_FREE_BYTES, RATIO_LIMIT * room)) if room else 0
     if count * RECORD_BYTES_MIN > room:
         raise InvalidRecordError(
             f"record batch of {header.size} bytes claims to have {count} records: it is too small for them"

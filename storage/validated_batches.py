@@ -16,7 +16,7 @@ from ottla.records.batch import (
 from ottla.records.buffer import Buffer
 from ottla.records.compression import MAGIC_BYTES, Compression, codec, compress, decompress, unpacks_to_more
 from ottla.records.errors import CorruptBatchError
-from ottla.storage.batch_rules import DecodingRules, undecodable, validated
+from ottla.storage.batch_rules import DecodingRules, may_be_too_large, undecodable, validated
 from ottla.storage.errors import InvalidTimestampError
 from ottla.storage.log_config import CompressionType, LogConfig
 
@@ -113,7 +113,7 @@ def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
         recompresses = target not in (None, header.compression)
         if count > MAX_BATCHES_PER_STEP:
             return True
-        if (recompresses or decoding_rules.must_decode(header)) and (
+        if (recompresses or decoding_rules.must_decode(header) or may_be_too_large(batches, begin, header)) and (
             count > 1 or _is_large(batches, begin, header, recompresses=recompresses)
         ):
             return True

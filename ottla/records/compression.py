@@ -11,18 +11,18 @@ from struct import Struct
 
 from ottla.records.buffer import Buffer
 from ottla.records.errors import CorruptBatchError, InvalidRecordError, UnsupportedCompressionError
+from ottla.records.frames import gzip_bytes, lz4_bytes_max, with_fitting_zstd_window, zstd_bytes_max
 
 MAX_DECOMPRESSED_BYTES = 128 * 1024 * 1024
-RATIO_LIMIT = 1000
-RATIO_FREE_BYTES = 8 * 1024 * 1024
-"""Up to this size any compression ratio is accepted: a megabyte of one repeated letter is a valid record."""
+"""What every reader can decompress. A leader refuses a batch with more."""
 
 _PIECE_BYTES = 1 << 20
 """Larger outputs are copied by the library while it holds the interpreter lock."""
 _LZ4_BUFFER_GROWTH = 8
 _LZ4_BUFFER_IS_FULL = "failed to write whole buffer"
 """cramjam raises the same exception for a full buffer and for damaged data. Only this message differs."""
-_ZSTD_WINDOW_BYTES_MAX = 1 << 25
+_SNAPPY_RATIO_MAX = 22
+"""Three bytes can stand for 64."""
 _ZSTD_INPUT_BYTES = 512
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_BYTES = 16
@@ -77,19 +77,29 @@ def compress(kind: Compression, data: Buffer) -> bytes:
             return zstandard.ZstdCompressor(level=3).compress(data)
 
 
-def max_decompressed_bytes(size: int) -> int:
-    """Return the maximum decompressed size that is allowed for this many compressed bytes."""
-    return min(MAX_DECOMPRESSED_BYTES, max(RATIO_FREE_BYTES, RATIO_LIMIT * size)) if size else 0
+def may_exceed_limit(kind: int, data: Buffer) -> bool:
+    """Return whether the output of a correct compressor may be too large to read. This is cheap, and rarely true."""
+    limit = MAX_DECOMPRESSED_BYTES
+    match kind:
+        case Compression.GZIP:
+            return gzip_bytes(data) > limit
+        case Compression.SNAPPY:
+            return len(data) * _SNAPPY_RATIO_MAX > limit
+        case Compression.LZ4:
+            return lz4_bytes_max(data, limit) > limit
+        case Compression.ZSTD:
+            return zstd_bytes_max(data, limit) > limit
+    return False
 
 
 def decompress(kind: Compression, data: Buffer, *, max_bytes: int = MAX_DECOMPRESSED_BYTES) -> bytes:
-    """Decompress `data`, to at most `max_bytes` and at most `RATIO_LIMIT` times its size beyond 8 MiB.
+    """Decompress `data`, to at most `max_bytes`.
 
     Raises CorruptBatchError for data in another format, InvalidRecordError when the result exceeds the limit.
     """
     if kind is Compression.NONE:
         return bytes(data)
-    limit = min(max_bytes, max_decompressed_bytes(len(data)))
+    limit = min(max_bytes, MAX_DECOMPRESSED_BYTES)
     match kind:
         case Compression.GZIP:
             unpacked = _gzip_decompress(data, limit)
@@ -201,7 +211,7 @@ def _lz4_decompress(data: Buffer, limit: int) -> bytes:
     import cramjam
 
     # A frame need not state its size, so start with a small buffer, and try again with a larger one if it fills up.
-    capacity = len(data)
+    capacity = max(len(data), 1)
     while True:
         capacity = min(capacity * _LZ4_BUFFER_GROWTH, limit)
         # Filling a large bytearray with zeros would hold the interpreter lock. Mapped memory is free until it is used.
@@ -221,8 +231,8 @@ def _lz4_decompress(data: Buffer, limit: int) -> bytes:
 def _zstd_decompress(data: Buffer, limit: int) -> bytes:
     import zstandard
 
-    decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX).decompressobj()
-    view, parts, total = memoryview(data), list[bytes](), 0
+    decompressor = zstandard.ZstdDecompressor(max_window_size=MAX_DECOMPRESSED_BYTES).decompressobj()
+    view, parts, total = memoryview(with_fitting_zstd_window(data, MAX_DECOMPRESSED_BYTES)), list[bytes](), 0
     try:
         # Use small pieces, because the library returns the whole output of each piece at once.
         for start in range(0, len(view), _ZSTD_INPUT_BYTES):

@@ -10,14 +10,14 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import InvalidRecordError
-from ottla.records.record import decode_batch
+from ottla.records.record import BatchBuilder, decode_batch
 from ottla.simulator.disk import SimDisk
 from ottla.storage.batch_rules import BATCHES_MAX, DECODED_RECORDS_MAX
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import InvalidTimestampError, TransactionalBatchError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
-from ottla.storage.validated_batches import validate_batches
+from ottla.storage.validated_batches import takes_long, validate_batches
 from ottla.storage.work_steps import RECORDS_PER_STEP
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, run
 from tests.storage.poison import (
@@ -212,3 +212,17 @@ def test_a_request_with_too_many_batches_is_rejected() -> None:
     """The offsets of all batches are assigned in one step of the event loop."""
     with pytest.raises(InvalidRecordError, match="send 1 to 2000 at a time"):
         log_with().append_as_leader(batch(b"x") * (BATCHES_MAX + 1), 0, NOW_MS)
+
+
+@pytest.mark.parametrize("kind", [kind for kind in Compression if kind is not Compression.NONE])
+def test_a_batch_is_accepted_only_if_readers_can_decompress_it(kind, monkeypatch):
+    limit = 4 << 20
+    monkeypatch.setattr("ottla.records.compression.MAX_DECOMPRESSED_BYTES", limit)
+    fitting, too_large = BatchBuilder(), BatchBuilder()
+    fitting.append(NOW_MS, None, bytes(limit - 100), ())
+    too_large.append(NOW_MS, None, bytes(limit), ())
+    accepted = validate_batches(fitting.build(compression=kind), LogConfig(), NOW_MS)
+    assert [len(record.value) for record in decode_batch(accepted.data)] == [limit - 100]
+    assert takes_long(too_large.build(compression=kind), LogConfig(), NOW_MS)
+    with pytest.raises(InvalidRecordError, match="decompress to more than"):
+        validate_batches(too_large.build(compression=kind), LogConfig(), NOW_MS)

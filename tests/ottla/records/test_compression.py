@@ -2,6 +2,7 @@
 
 import contextlib
 import gzip
+import random
 import tracemalloc
 from collections.abc import Callable
 
@@ -12,8 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ottla.records import compression as module
-from ottla.records.compression import Compression, codec, compress, decompress
+from ottla.records.compression import Compression, codec, compress, decompress, may_exceed_limit
 from ottla.records.errors import CorruptBatchError, InvalidRecordError, UnsupportedCompressionError
+from ottla.records.frames import with_fitting_zstd_window
 
 PACKED = [kind for kind in Compression if kind is not Compression.NONE]
 BOMB = bytes(64 * 1024 * 1024)
@@ -92,11 +94,34 @@ def test_lz4_blocks_are_independent() -> None:
     assert flags & 0x20
 
 
-def test_an_extreme_compression_ratio_is_rejected_below_the_absolute_limit() -> None:
-    packed = zstandard.ZstdCompressor().compress(BOMB)
-    assert len(BOMB) < module.MAX_DECOMPRESSED_BYTES
-    with pytest.raises(InvalidRecordError):
-        decompress(Compression.ZSTD, packed)
+def test_any_compression_ratio_is_read() -> None:
+    """A leader acknowledges such a batch without decompressing it."""
+    assert decompress(Compression.ZSTD, zstandard.ZstdCompressor().compress(BOMB)) == BOMB
+
+
+@pytest.mark.parametrize("window_log", [10, 21, 22, 27, 30])
+@pytest.mark.parametrize("size", [1, 128 << 10, 2_500_000])
+def test_zstd_is_read_with_any_window_and_allocates_only_what_it_needs(window_log, size):
+    """Java's producer declares a window of 2^27 bytes at level 22. The second half refers to the first."""
+    data = random.Random(size).randbytes(size) * 2
+    parameters = zstandard.ZstdCompressionParameters.from_level(1, window_log=window_log, enable_ldm=True)
+    packer = zstandard.ZstdCompressor(compression_params=parameters).compressobj()
+    packed = packer.compress(data) + packer.flush(zstandard.COMPRESSOBJ_FLUSH_BLOCK) + packer.flush()
+    assert zstandard.get_frame_parameters(packed).window_size == 1 << window_log
+    assert decompress(Compression.ZSTD, packed) == data
+    fitted = with_fitting_zstd_window(packed, module.MAX_DECOMPRESSED_BYTES)
+    assert zstandard.get_frame_parameters(fitted).window_size <= max(2 << 20, 4 * len(data))
+
+
+@given(st.binary(max_size=40), st.sampled_from(PACKED))
+def test_the_estimate_accepts_any_bytes(data, kind):
+    assert may_exceed_limit(kind, data) in (False, True)
+    assert len(with_fitting_zstd_window(data, module.MAX_DECOMPRESSED_BYTES)) == len(data)
+
+
+@pytest.mark.parametrize("kind", PACKED)
+def test_an_ordinary_batch_need_not_be_decompressed_to_know_that_it_fits(kind):
+    assert not may_exceed_limit(kind, compress(kind, random.Random(1).randbytes(1 << 20) + bytes(4 << 20)))
 
 
 def test_a_snappy_header_that_claims_gigabytes_allocates_nothing() -> None:
