@@ -8,7 +8,7 @@ from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.models.functions import Now
-from sqlalchemy import URL, Engine, create_engine, inspect
+from sqlalchemy import URL, Engine, create_engine, event, inspect
 from sqlalchemy.exc import OperationalError
 
 from ottla import database
@@ -122,10 +122,20 @@ def _engine(using: str) -> Engine:
         return create_engine(URL.create("sqlite", database=name))
     if connection.vendor != "postgresql":
         raise DatabaseError(f"DATABASES[{using!r}] is {connection.display_name}: the outbox needs PostgreSQL or SQLite")
-    parameters = connection.get_connection_params()
+    engine = create_engine(URL.create(f"postgresql+{connection.Database.__name__}", database=name))
+
+    @event.listens_for(engine, "do_connect")
+    def add_parameters(_dialect: object, _record: object, _arguments: object, parameters: dict[str, Any]) -> None:
+        # Like Django, ask for each connection: a backend may return a password that expires.
+        parameters.update(_connection_parameters(connection))
+
+    return engine
+
+
+def _connection_parameters(connection: Any) -> dict[str, Any]:
+    parameters: dict[str, Any] = connection.get_connection_params()
     for adapter in ("context", "cursor_factory"):
         parameters.pop(adapter, None)
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         parameters["options"] = f"{parameters.get('options', '')} -c role={role}"
-    driver = connection.Database.__name__
-    return create_engine(URL.create(f"postgresql+{driver}", database=name), connect_args=parameters)
+    return parameters

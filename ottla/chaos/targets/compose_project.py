@@ -186,9 +186,14 @@ def _connect() -> Any:
         import docker
     except ImportError:
         raise ChaosError("a test of a compose cluster needs Docker's library: pip install 'ottla[chaos]'") from None
-    if "DOCKER_HOST" in os.environ:
+    if os.environ.get("DOCKER_HOST"):
         return docker.from_env(timeout=API_TIMEOUT_S).api
-    return docker.APIClient(docker.ContextAPI.get_current_context().Host, timeout=API_TIMEOUT_S)
+    name = os.environ.get("DOCKER_CONTEXT")
+    context = docker.ContextAPI.get_context(name)
+    if context is None:
+        missing = f"the Docker context {name}" if name else "the current Docker context"
+        raise ChaosError(f"{missing} does not exist: choose one from `docker context ls`")
+    return docker.APIClient(context.Host, tls=context.TLSConfig or False, timeout=API_TIMEOUT_S)
 
 
 def _first_container(command: str) -> str:

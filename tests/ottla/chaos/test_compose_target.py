@@ -4,13 +4,15 @@ import json
 import re
 import subprocess
 from typing import Any
+from unittest.mock import Mock
 
+import docker
 import psutil
 import pytest
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets.compose import Listener, client_address, running_nodes
-from ottla.chaos.targets.compose_project import ONE_OFF_LABEL, SERVICE_LABEL, refuse_other_test, service_of
+from ottla.chaos.targets.compose_project import ONE_OFF_LABEL, SERVICE_LABEL, _connect, refuse_other_test, service_of
 from ottla.chaos.targets.service_containers import END_SCRIPT, RUN_SCRIPT
 from tests.cluster.settings.container import DOCKERFILE
 
@@ -75,3 +77,23 @@ def test_an_ended_command_leaves_no_child_to_process_1() -> None:
             assert shell.wait() >= 0, "the shell has died of a signal, and has not waited for its child"
         assert not psutil.pid_exists(child)
         assert not shell.stdout.read()
+
+
+def test_the_engine_is_the_one_that_the_command_docker_would_use(tmp_path, monkeypatch):
+    (tmp_path / "config.json").write_text('{"currentContext": "current"}', encoding="utf-8")
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    monkeypatch.setenv("DOCKER_HOST", "")
+    monkeypatch.delenv("DOCKER_CONTEXT", raising=False)
+    # With these, nothing connects.
+    monkeypatch.setattr(docker, "APIClient", lambda host, **_: host)
+    monkeypatch.setattr(docker, "from_env", lambda **_: Mock(api="DOCKER_HOST"))
+    for name in ("current", "chosen"):
+        docker.ContextAPI.create_context(name, host=f"unix://{tmp_path}/{name}.sock")
+    assert _connect().endswith("/current.sock")
+    monkeypatch.setenv("DOCKER_CONTEXT", "chosen")
+    assert _connect().endswith("/chosen.sock")
+    monkeypatch.setenv("DOCKER_CONTEXT", "gone")
+    with pytest.raises(ChaosError, match="context gone does not exist"):
+        _connect()
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/host.sock")
+    assert _connect() == "DOCKER_HOST"
