@@ -4,6 +4,7 @@ import { withQuery } from "./location.js";
 import { Store, useLayoutEffect, useMemo, useStore } from "./preact.js";
 
 const SILENCE_MS = 3000;
+const SILENCE_MAX_MS = 30_000;
 const RECONNECT_MS = 1000;
 
 /** The state of the stream. lostAt: when it was lost, or 0. attempts: failures since then. status: that of the last. */
@@ -13,6 +14,8 @@ const subscriptions = new Map();
 let abort = new AbortController();
 let timer;
 let clockOffsetMs = 0;
+// On a slow link, one large event may take longer than SILENCE_MS. The limit doubles then, and shrinks with each event.
+let silenceMs = SILENCE_MS;
 
 /** Returns the node's time, which may differ from the browser's. */
 export function now() {
@@ -68,13 +71,14 @@ async function follow() {
   const mine = (abort = new AbortController());
   const expectEvent = () => {
     clearTimeout(timer);
-    timer = setTimeout(reportLoss, SILENCE_MS, 0);
+    timer = setTimeout(reportSilence, silenceMs);
   };
   expectEvent();
   try {
     const events = serverEvents("GET", withQuery("/live", { path: [...subscriptions.keys()] }), null, mine.signal);
     for await (const { name, data } of events) {
       if (mine.signal.aborted) return;
+      silenceMs = Math.max(SILENCE_MS, 0.95 * silenceMs);
       expectEvent();
       if (connection.value.lostAt) connection.set({ lostAt: 0, attempts: 0, status: 0 });
       if (name === "tick") clockOffsetMs = data - Date.now();
@@ -86,6 +90,11 @@ async function follow() {
     if (!(error instanceof ApiError)) throw error;
     reportLoss(error.status, error.message);
   }
+}
+
+function reportSilence() {
+  silenceMs = Math.min(2 * silenceMs, SILENCE_MAX_MS);
+  reportLoss(0);
 }
 
 function reportLoss(status, message = "") {

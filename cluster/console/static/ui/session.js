@@ -3,7 +3,9 @@ import { request, useRequest } from "./api.js";
 import { currentUrl, navigate, withQuery } from "./location.js";
 import { PREFIX, Store, useStore } from "./preact.js";
 
-const PROBE_MS = 1000;
+// A probe may take long on a slow link. The node that is preferred gets a head start instead of a short limit.
+const PROBE_MS = 10_000;
+const HEAD_START_MS = 1000;
 const RIGHTS_MS = 10_000;
 
 /** The response of GET /session, or null before a login. */
@@ -33,28 +35,45 @@ export async function loadSession() {
   session.set(await request("GET", "/session"));
 }
 
-async function probe(origin, timeoutMs = PROBE_MS) {
-  await fetch(`${origin}/livez`, { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(timeoutMs) });
+async function probe(origin) {
+  await fetch(`${origin}/livez`, { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(PROBE_MS) });
   return origin;
 }
 
-/** Shows the same view on another node that answers. Returns false if there is none. */
-export async function moveToOtherNode({ avoid = session.value.node_id, url = currentUrl.value.pathname + location.search, probeMs } = {}) {
-  const { node_id, nodes, handover } = session.value;
-  const others = nodes.filter((each) => each.node_id !== avoid && each.node_id !== node_id && each.url);
-  for (const fenced of [false, true]) {
-    const origins = others.filter((each) => each.fenced === fenced).map((each) => each.url);
-    const origin = await Promise.any(origins.map((each) => probe(each, probeMs))).catch(() => null);
-    if (!origin) continue;
-    const passed = { from: node_id, handover, theme: localStorage.getItem("theme"), zone: localStorage.getItem("zone") };
-    location.replace(origin + url + withQuery("", passed).replace("?", "#"));
-    return true;
-  }
-  return false;
+/** Returns the first result of two attempts. The second begins when the first has failed or is late. */
+async function preferring(first, second) {
+  const late = new Promise((done) => setTimeout(done, HEAD_START_MS));
+  return (await Promise.race([first, late]).catch(() => null)) ?? Promise.any([first, second()]);
+}
+
+function findOtherNode() {
+  const { node_id, nodes } = session.value;
+  const others = nodes.filter((each) => each.node_id !== node_id && each.url);
+  const find = (fenced) => Promise.any(others.filter((each) => each.fenced === fenced).map((each) => probe(each.url)));
+  return preferring(find(false), () => find(true));
+}
+
+let movedAt = -Infinity;
+
+function moveTo(origin, url = currentUrl.value.pathname + location.search) {
+  // This page lives on until the next one arrives. Another move would begin to load that one again.
+  if (performance.now() - movedAt < PROBE_MS) return;
+  movedAt = performance.now();
+  const { node_id, handover } = session.value;
+  const passed = { from: node_id, handover, theme: localStorage.getItem("theme"), zone: localStorage.getItem("zone") };
+  location.replace(origin + url + withQuery("", passed).replace("?", "#"));
+}
+
+/** Shows the view with this URL on another node that answers. Returns false if there is none. */
+export async function moveToOtherNode(url) {
+  const origin = await findOtherNode().catch(() => null);
+  if (origin) moveTo(origin, url);
+  return origin !== null;
 }
 
 /** Moves to another node unless this one is only slow. status: the HTTP status with which it has refused, or 0. */
 export async function leaveLostNode(status) {
-  const isAlive = status !== 503 && (await probe(location.origin + PREFIX).catch(() => null));
-  if (!isAlive) await moveToOtherNode();
+  const here = location.origin + PREFIX;
+  const origin = await (status === 503 ? findOtherNode() : preferring(probe(here), findOtherNode)).catch(() => here);
+  if (origin !== here) moveTo(origin);
 }

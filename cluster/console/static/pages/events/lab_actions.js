@@ -12,8 +12,6 @@ const SAMPLES_MAX = 240;
 /** A fault waits for this many samples with acknowledgements, so that the chart shows the time before it. */
 const SAMPLES_BEFORE_FAULT = 6;
 const LOAD_WAIT_MS = 60_000;
-/** No node is down yet, so a slow one is worth waiting for. */
-const PLANNED_PROBE_MS = 10_000;
 const FAULT_SECONDS = { kill: 5, pause: 5, isolate: 8, slow: 15 };
 
 /** rate: of the running load, or null. samples: the latest of the running or the last load. */
@@ -64,7 +62,7 @@ function loadSettled() {
 
 async function moveBefore(plan) {
   const { node_id, ticket } = await request("POST", "/lab/plans", plan);
-  return moveToOtherNode({ probeMs: PLANNED_PROBE_MS, url: withQuery("/lab", { plan: `${node_id}-${ticket}` }) });
+  return moveToOtherNode(withQuery("/lab", { plan: `${node_id}-${ticket}` }));
 }
 
 /**
