@@ -180,6 +180,8 @@ class PartitionQueue:
         self.failures = 0
         # Whether a new producer id is being requested.
         self.on_hold = False
+        # Whether a batch with a sequence was given up, and no later one acknowledged. The leader may lack it.
+        self.may_have_gap = False
 
     def append(
         self,
@@ -215,7 +217,7 @@ class PartitionQueue:
         """Return when the first waiting batch may be sent, or None if it must wait for a response."""
         if not self.waiting or self.on_hold or len(self.in_flight) >= MAX_IN_FLIGHT:
             return None
-        if any(batch.refused for batch in self.in_flight):
+        if any(batch.refused or self.may_have_gap for batch in self.in_flight):
             return None
         first = self.waiting[0]
         if self.in_flight and self._would_leave_window(self.in_flight[0], first):
@@ -234,6 +236,10 @@ class PartitionQueue:
         """Move the next batch from `waiting` to `in_flight`, and return it. Assigns its sequence if the producer is
         idempotent.
         """
+        if self.may_have_gap and (identity := self.next_epoch) and not any(batch.in_doubt for batch in self.waiting):
+            # The leader would report the gap only at a batch's second attempt. On a slow link, each batch may expire
+            # before that, and leave a new gap.
+            self.start_over(identity)
         batch = self.waiting.popleft()
         if batch.identity is None and self.identity is not None:
             batch.identity = self.identity
@@ -278,3 +284,4 @@ class PartitionQueue:
             batch.identity = None
         self.identity = identity
         self.next_sequence = 0
+        self.may_have_gap = False

@@ -69,8 +69,8 @@ class BrokerLink:
         self._call: grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse] | None = None
         self._reason: Exception | None = None
         self._asked_for_keepalives_s = -inf
-        self.answered_s = -inf
-        """The event loop's time of the last response to a request."""
+        self.advanced_s = -inf
+        """When the oldest request was last answered. Until then, the next one may have waited behind it on the link."""
 
     @property
     def oldest(self) -> InFlightRequest | None:
@@ -144,7 +144,8 @@ class BrokerLink:
                 raise NoBrokerError("the call was cancelled") from None
             if not isinstance(message, pb.StreamProduceResponse):
                 raise NoBrokerError(f"{self._node} ended the stream")
+            if message.correlation_id == next(iter(self._outstanding), None):
+                self.advanced_s = asyncio.get_running_loop().time()
             request = self._outstanding.pop(message.correlation_id, None)
             if request is not None:
-                self.answered_s = asyncio.get_running_loop().time()
                 self._answered(request, message.response)

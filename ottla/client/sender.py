@@ -1,10 +1,10 @@
 """Sends batches to partition leaders, and retries them after a failover, in order and exactly once.
 
 A batch gets its sequence number when it is first sent, and keeps it in retries, so that the broker can detect
-duplicates (KIP-98). A partition moves to the next producer epoch only when the broker definitely lacks earlier batches
-(KIP-360). The broker then refuses late arrivals from an earlier epoch. A batch that may be in the log is never sent in
-the next epoch: it fails with UnknownOutcomeError. In a transaction only the coordinator changes the epoch, so such a
-gap fails the transaction.
+duplicates (KIP-98). A partition moves to the next producer epoch only when the broker lacks earlier batches, or when
+they were given up (KIP-360). The broker then refuses late arrivals from an earlier epoch. A batch that may be in the
+log is never sent in the next epoch: it fails with UnknownOutcomeError. In a transaction only the coordinator changes
+the epoch, so such a gap fails the transaction.
 """
 
 import asyncio
@@ -315,10 +315,13 @@ class Sender:
         queue.failures = 0
         batch.acknowledged(offset, stamp)
         self._done(queue, batch)
+        queue.may_have_gap = False
 
     def _done(self, queue: PartitionQueue, batch: Batch) -> None:
         queue.finished(batch)
         self._finished(batch)
+        if batch.error is not None and batch.identity is not None and not self._settings.transactional_id:
+            queue.may_have_gap = True
         if self._settings.transactional_id and self._queues.get((queue.topic, queue.partition)) is queue:
             self.failure = self.failure or batch.error
             self._settled.set()
@@ -346,7 +349,7 @@ class Sender:
     def _resend(self, queue: PartitionQueue) -> None:
         first = queue.in_flight[0]
         queue.rewind()
-        pause_s = min(RETRY_PAUSE_S * 2**queue.failures, RETRY_PAUSE_MAX_S)
+        pause_s = min(RETRY_PAUSE_S * 2 ** min(queue.failures, 16), RETRY_PAUSE_MAX_S)
         if self._settings.transactional_id:
             # The leader may wait for a new transaction coordinator, and no metadata of this topic will announce it.
             pause_s = min(TRANSACTION_PAUSE_S * (queue.failures + 1), RETRY_PAUSE_MAX_S)
@@ -419,7 +422,7 @@ class Sender:
                 oldest = link.oldest
                 if oldest is not None and now_s - oldest.sent_s > STALL_S:
                     self._stale.set()
-                    self._close_if_not_leader(link, now_s - oldest.sent_s)
+                    self._close_if_not_leader(link, now_s - max(oldest.sent_s, link.advanced_s))
 
     def _expire(self, queue: PartitionQueue, now_s: float) -> None:
         for batch in (*queue.in_flight, *queue.waiting):
@@ -442,8 +445,7 @@ class Sender:
             return
         for request in link.outstanding:
             for queue, _ in request.parts:
-                leader = self._view.leader(queue.topic, queue.partition)
-                if leader.node_id not in (-1, link.node_id) and leader.epoch > queue.sent_epoch:
+                if self._view.leader(queue.topic, queue.partition).node_id not in (-1, link.node_id):
                     link.break_off(NoBrokerError(f"node {link.node_id} no longer leads"))
                     return
 

@@ -8,7 +8,7 @@ import pytest
 import ottla
 from ottla.client.cluster_view import ClusterView
 from ottla.simulator.channels import CLIENT
-from tests.simulation.brokers import TOPIC, connect_clients
+from tests.simulation.brokers import TOPIC, connect_clients, leader_id
 from tests.support.small_cluster import small_cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -64,4 +64,38 @@ async def test_a_table_opens_although_a_response_takes_longer_than_a_hanging_nod
     with patch.object(links, "pass_through", pass_through):
         async with ottla.Table("prices", bootstrap) as table:
             assert len(table) == 1
+    await cluster.stop()
+
+
+async def test_requests_that_queue_on_a_narrow_link_do_not_time_out_while_earlier_ones_are_answered():
+    cluster, sent = await small_cluster(1), []
+
+    async def pass_through(source, _target, size=0, _opened_s=0):
+        if source == CLIENT and size > 100_000:
+            sent.append(size)
+            await asyncio.sleep(5)
+
+    with patch.object(cluster.network.links, "pass_through", pass_through):
+        async with ottla.Producer(connect_clients(cluster), batch_size=100_000, request_timeout_s=12) as producer:
+            await asyncio.gather(*[await producer.send(TOPIC, bytes(100_000)) for _ in range(5)])
+    assert len(sent) == 5
+    await cluster.stop()
+
+
+async def test_the_batch_after_one_that_was_given_up_succeeds_at_its_first_attempt():
+    """After a failover, a leader reports a gap only at a batch's second attempt. On a slow link, no batch lived that
+    long, so the partition stalled.
+    """
+    cluster = await small_cluster(1)
+    async with ottla.Producer(connect_clients(cluster), delivery_timeout_s=3) as producer:
+        await cluster.kill(leader_id(cluster))
+        await asyncio.sleep(3)
+        await producer.send_and_wait(TOPIC, b"at the new leader")
+        cluster.cut(CLIENT, leader := leader_id(cluster))
+        with pytest.raises(ottla.UnknownOutcomeError):
+            await producer.send_and_wait(TOPIC, b"lost")
+        await asyncio.sleep(10)
+        cluster.heal(CLIENT, leader)
+        delivery = await producer.send(TOPIC, b"next")
+        assert ((await delivery).offset, delivery.batch.cause) == (1, None)
     await cluster.stop()

@@ -76,3 +76,18 @@ async def test_an_idle_consumer_asks_rarely_and_for_no_topics() -> None:
             await consumer.poll(10 * IDLE_CHECK_S)
         assert [call.args[1] for call in asked.call_args_list] in ([[""]] * 9, [[""]] * 10)
     await cluster.stop()
+
+
+async def test_a_producer_leaves_a_hanging_leader_although_a_later_batch_has_gone_to_its_successor():
+    """The producer is so slow that it has room for more batches when it learns of the new leader."""
+    cluster = await small_cluster(1)
+    async with Producer(connect_clients(cluster)) as producer:
+        await producer.send_and_wait(TOPIC, b"before")
+        cluster.pause(leader := leader_id(cluster))
+        deliveries = []
+        for _ in range(6):
+            deliveries.append(await producer.send(TOPIC, b"after"))
+            await asyncio.sleep(0.55)
+        assert deliveries[0].done()
+    cluster.resume(leader)
+    await cluster.stop()

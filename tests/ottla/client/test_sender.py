@@ -8,6 +8,7 @@ import pytest
 
 from ottla.client.batches import EPOCH_MAX, MAX_IN_FLIGHT, Batch, Delivery, PartitionQueue
 from ottla.client.cluster_view import ClusterView, Leader, TopicView
+from ottla.client.errors import NoBrokerError
 from ottla.client.producer import Producer
 from ottla.client.unreported_failures import UnreportedFailures
 
@@ -78,3 +79,26 @@ async def test_a_delivery_that_fails_after_a_cancelled_wait_logs_nothing(caplog:
     with pytest.raises(ValueError, match="refused"):
         await delivery
     assert not caplog.messages
+
+
+@pytest.mark.parametrize(("is_in_doubt", "next_batch"), [(False, ((7, 1), 0)), (True, ((7, 0), 1))])
+async def test_after_a_batch_was_given_up_the_next_takes_a_new_epoch_unless_it_may_be_in_the_log(
+    is_in_doubt, next_batch
+):
+    queue = PartitionQueue("t", 0, UnreportedFailures())
+    queue.identity = (7, 0)
+    first, second = in_flight(queue, 2)
+    queue.finished(first)
+    queue.may_have_gap, second.in_doubt = True, is_in_doubt
+    queue.append(0.0, 1, 1, 0, None, b"x", ())
+    assert queue.ready_at_s(0, 1) is None
+    queue.rewind()
+    assert (queue.take_batch().identity, second.sequence) == next_batch
+
+
+async def test_a_batch_is_still_retried_after_thousands_of_failures():
+    sender = Producer("127.0.0.1:1")._sender
+    queue = sender.queue("t", 0)
+    batches, queue.failures = in_flight(queue, 1), 5000
+    sender._refused(queue, batches[0], NoBrokerError("down"))
+    assert list(queue.waiting) == batches
