@@ -7,6 +7,7 @@ from typing import cast
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
+from ottla.cluster.security.tls.tls_transport import client_host
 from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.quota_buckets import TokenBucket
 from ottla.common.node_log import get_logger
@@ -118,7 +119,7 @@ class GatedConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Ask for admission."""
         self._socket = cast("asyncio.Transport", transport)
-        self.host = (transport.get_extra_info("peername") or ("",))[0]
+        self.host = client_host(transport)
         self.address = limited_address(self.host)
         self._gate.connection_arrived(self)
 

@@ -42,6 +42,7 @@ class NodeSecurity:
         """Load all certificates. Raises ConfigurationError."""
         refuse_insecure_listeners(config)
         self._protocols = security_protocols(config)
+        self._bound = listeners(config)
         self.listeners = {
             name: self._listener(config, endpoint) for name, endpoint in listeners(config).items() if name != PEER
         }
@@ -106,10 +107,27 @@ class NodeSecurity:
         return PeerTls(config.node_id, own, listens=protocol.uses_tls, migrates=config.peer_tls_migration)
 
     def check_advertised_hosts(self, advertised: Mapping[str, Endpoint]) -> None:
-        """Warn of each client listener whose certificate does not match its advertised address."""
+        """Warn of each advertised address that does not match its listener's IP versions or certificate."""
+        for name, endpoint in advertised.items():
+            if endpoint.host.startswith("[") and self._is_ipv4_only(bound := self._bound[name]):
+                log.warning(
+                    "a listener without IPv6 advertises an IPv6 address",
+                    listener=f"{name}://{bound.address}",
+                    advertised=endpoint.address,
+                    hint=f"for both IP versions, put {name}://[::]:{bound.port} into `listeners`",
+                )
         for name, listener in self.listeners.items():
             if listener.tls is not None:
                 listener.tls.check_advertised_host(advertised[name].host)
+
+    def _is_ipv4_only(self, bound: Endpoint) -> bool:
+        if bound.host != "0.0.0.0":
+            return bound.host.replace(".", "").isdigit()
+        if bound.name == PEER:
+            return False
+        # Without TLS and logins, the gRPC library binds the port, and takes 0.0.0.0 for both versions.
+        security = self.listeners[bound.name]
+        return not bound.is_grpc or security.requires_login or security.tls is not None
 
     def enforce_quotas(self, quotas: AddressQuotas) -> None:
         """Apply the quotas of addresses to new connections from now on."""

@@ -30,7 +30,7 @@ from ottla.cluster.peers.ports import ListenerError, ListeningPort, SocketSecuri
 from ottla.cluster.security.authentication.failure_budget import FailureBudget, limited_address
 from ottla.cluster.security.authentication.read_budget import FIRST_BYTES, TURN_BYTES, TURN_INTERVAL_S, ReadBudget
 from ottla.cluster.security.fair_shares import FairShares
-from ottla.cluster.security.tls.tls_transport import client_certificate, limit_read_ahead
+from ottla.cluster.security.tls.tls_transport import client_certificate, client_host, limit_read_ahead
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.clock import real_time
 from ottla.common.node_log import get_logger
@@ -280,7 +280,7 @@ class ProxiedConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Connect to the library's server, or refuse the client."""
         self._client = cast("asyncio.Transport", transport)
-        self.host = (transport.get_extra_info("peername") or ("",))[0]
+        self.host = client_host(transport)
         self.address = limited_address(self.host)
         self.certificate = client_certificate(transport)
         if transport.is_closing():

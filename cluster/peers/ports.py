@@ -74,20 +74,20 @@ class ListeningPort:
 def _bound_socket(endpoint: Endpoint) -> socket.socket:
     """Bind one address of the host: an IPv4 address if it has one, as Kafka does.
 
-    For the peer listener, 0.0.0.0 includes IPv6, as it does when the gRPC library binds that listener.
+    [::] is all addresses of both IP versions, or of IPv4 on a machine without IPv6. For the peer listener, so is
+    0.0.0.0, as it is when the gRPC library binds that listener.
     """
     host = endpoint.host.strip("[]")
-    is_dual_stack = endpoint.name == PEER and host in ("0.0.0.0", "::") and socket.has_dualstack_ipv6()
-    addresses = socket.getaddrinfo(
-        "::" if is_dual_stack else host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-    )
+    if host == "::" or (host == "0.0.0.0" and endpoint.name == PEER):
+        host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
+    addresses = socket.getaddrinfo(host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     family, kind, protocol, _, address = min(addresses, key=lambda info: info[0] != socket.AF_INET)
     listening = socket.socket(family, kind, protocol)
     try:
         # On Windows, where `ottla run --http` gets here, the option would take a port that is in use.
         if sys.platform != "win32":
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if is_dual_stack:
+        if host == "::":
             listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         listening.setblocking(False)
         listening.bind(address)

@@ -196,7 +196,8 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             description="Addresses to listen on, as `NAME://host:port,...`. A name with the prefix GRPC or KAFKA is "
             "a client listener of that protocol; HTTP serves health and metrics; PEER is for the other nodes. "
-            "PEER also uses `peer.control.port`. Port 0 takes any free port."
+            "PEER also uses `peer.control.port`. Port 0 takes any free port. The host `[::]` is all addresses of both "
+            "IP versions; `0.0.0.0` includes IPv6 only for PEER and for gRPC without TLS and logins."
         ),
     ] = "GRPC://127.0.0.1:9090,HTTP://127.0.0.1:8080,KAFKA://127.0.0.1:9092,PEER://127.0.0.1:9190"
     peer_control_port: Annotated[
@@ -216,8 +217,9 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         str,
         Meta(
             description="Addresses for clients and peers, as `NAME://host:port,...`. A listener that is not named "
-            "here advertises its own address; in place of 0.0.0.0, the node's host in `controller.quorum.voters`, or "
-            "else the machine's name. A client gets the addresses of the listener that it is connected to."
+            "here advertises its own address; in place of 0.0.0.0 or [::], the node's host in "
+            "`controller.quorum.voters`, or else the machine's name. A client gets the addresses of the listener that "
+            "it is connected to."
         ),
     ] = ""
     listener_security_protocol_map: Annotated[

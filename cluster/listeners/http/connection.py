@@ -13,7 +13,7 @@ from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, refusal
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.security.tls.tls_transport import certified_principal
+from ottla.cluster.security.tls.tls_transport import certified_principal, client_host
 from ottla.cluster.services.send_budget import Reservation, SendBudget, UnreadResponsesError
 from ottla.common.node_log import get_logger
 
@@ -46,7 +46,7 @@ class HttpConnection:
         self._router = router
         self._budget = budget
         self._unsent = unsent
-        host = (writer.get_extra_info("peername") or ("",))[0]
+        host = client_host(writer.transport)
         self.address = limited_address(host)
         self._caller = Caller(certified_principal(writer.transport), host, "", listener)
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)

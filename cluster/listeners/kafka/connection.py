@@ -24,7 +24,7 @@ from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
 from ottla.cluster.listeners.progress import PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import ANONYMOUS, Caller
-from ottla.cluster.security.tls.tls_transport import certified_principal
+from ottla.cluster.security.tls.tls_transport import certified_principal, client_host
 from ottla.cluster.services.failed_batches import new_connection_id
 from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
@@ -170,8 +170,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection, or refuse it."""
         self._transport = cast("asyncio.Transport", transport)
-        peer = transport.get_extra_info("peername")
-        host = peer[0] if isinstance(peer, tuple) else "local"
+        host = client_host(transport) or "local"
         self.caller = self.caller._replace(principal=certified_principal(transport), host=host)
         self.active_s = self._opened_s = self.listener.now_s()
         refusal = self.listener.admit(self)

@@ -35,4 +35,4 @@ def limited_address(host: str) -> str:
         address = ipaddress.IPv6Address(host)
     except ValueError:
         return host
-    return str(address.ipv4_mapped or ipaddress.IPv6Address(int(address) >> 64 << 64))
+    return str(ipaddress.IPv6Address(int(address) >> 64 << 64))

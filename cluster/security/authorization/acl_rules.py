@@ -111,11 +111,12 @@ def _entries(question: AccessQuestion, permission: Permission) -> Iterator[tuple
 
 
 def _spellings(host: str) -> tuple[str, ...]:
-    """Return the texts by which an ACL may name an address. Java writes ::1 as 0:0:0:0:0:0:0:1, and a listener on an
-    IPv6 socket sees an IPv4 client as ::ffff:10.0.0.1.
+    """Return the texts by which an ACL may name an address. Java writes ::1 as 0:0:0:0:0:0:0:1, and an IPv4 address
+    also has the form ::ffff:10.0.0.1. Nodes of release 0.5.0 report that one, so stored ACLs and forwarded calls
+    may have it.
     """
     if ":" not in host:
-        return (host,)
+        return host, f"::ffff:{host}"
     try:
         address = IPv6Address(host.partition("%")[0])
     except ValueError:

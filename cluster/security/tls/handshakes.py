@@ -15,7 +15,7 @@ from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogg
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.security.fair_shares import FairShares
-from ottla.cluster.security.tls.tls_transport import CHUNK_BYTES, TlsSession, TlsTransport
+from ottla.cluster.security.tls.tls_transport import CHUNK_BYTES, TlsSession, TlsTransport, client_host
 from ottla.common.node_log import get_logger
 
 log = get_logger("tls")
@@ -123,7 +123,7 @@ class TlsConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Wait for the client's first message."""
         self._socket = cast("asyncio.Transport", transport)
-        self.host = (transport.get_extra_info("peername") or ("",))[0]
+        self.host = client_host(transport)
         self.address = limited_address(self.host)
         reason = f"it took more than {HANDSHAKE_TIMEOUT_S:g} s"
         self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_TIMEOUT_S, self.abort_handshake, reason)

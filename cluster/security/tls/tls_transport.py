@@ -242,6 +242,16 @@ def certified_principal(transport: asyncio.BaseTransport) -> str:
     return transport.principal if isinstance(transport, TlsTransport) else ANONYMOUS
 
 
+def client_host(transport: asyncio.BaseTransport) -> str:
+    """Return the IP address of an accepted connection's client; "" if it has none.
+
+    A listener on [::] sees an IPv4 client as ::ffff:10.0.0.1. Limits, rights and logs must get 10.0.0.1.
+    """
+    peer = transport.get_extra_info("peername")
+    host = str(peer[0]) if isinstance(peer, tuple) else ""
+    return host.removeprefix("::ffff:") if "." in host else host
+
+
 def client_certificate(transport: asyncio.BaseTransport) -> bytes:
     """Return the connection's verified client certificate as DER; empty if it has none."""
     return transport.certificate if isinstance(transport, TlsTransport) else b""

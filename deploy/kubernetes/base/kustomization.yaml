@@ -7,7 +7,7 @@ labels:
 configMapGenerator:
   - name: ottla-settings
     literals:
-      - OTTLA_LISTENERS=HTTP://0.0.0.0:8080,GRPC://0.0.0.0:9090,KAFKA://0.0.0.0:9092,PEER://0.0.0.0:9190
+      - OTTLA_LISTENERS=HTTP://[::]:8080,GRPC://[::]:9090,KAFKA://[::]:9092,PEER://[::]:9190
       # No encryption and no authentication: only the NetworkPolicy protects the nodes. See overlays/tls.
       - OTTLA_ALLOW_INSECURE_LISTENERS=true
       # The root of a volume belongs to root, and may contain lost+found.

@@ -72,7 +72,7 @@ async def test_parallel_guessing_is_limited_and_other_addresses_are_not() -> Non
 
 def test_an_ipv6_network_counts_as_one_address() -> None:
     assert limited_address("2001:db8::1") == limited_address("2001:db8::2:1") != limited_address("2001:db8:0:1::1")
-    assert limited_address("::ffff:10.0.0.1") == limited_address("10.0.0.1") != limited_address("::ffff:10.0.0.2")
+    assert limited_address("10.0.0.1") != limited_address("10.0.0.2")
 
 
 @pytest.mark.virtual_time

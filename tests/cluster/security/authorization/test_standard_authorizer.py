@@ -119,7 +119,8 @@ def test_a_client_with_the_name_of_the_brokers_has_no_rights() -> None:
 
 
 @pytest.mark.parametrize(
-    ("named", "host"), [("0:0:0:0:0:0:0:1", "::1"), ("::1", "::1"), ("10.0.0.1", "::ffff:10.0.0.1")]
+    ("named", "host"),
+    [("0:0:0:0:0:0:0:1", "::1"), ("::1", "::1"), ("10.0.0.1", "::ffff:10.0.0.1"), ("::ffff:10.0.0.1", "10.0.0.1")],
 )
 def test_a_denied_address_is_denied_in_each_spelling(named: str, host: str) -> None:
     pattern, entry = deny(Operation.WRITE, TOPIC, "orders")
