@@ -89,7 +89,8 @@ class BucketStore(ObjectStore):
     def _client(self, options: Mapping[str, Any], retries: Any = _ONCE) -> Any:
         """Return a client with these options, unless the environment has others. Raises ObjectStoreError."""
         # All default endpoints use TLS, so `allow_http` affects only one that was given as http://.
-        options = {"allow_http": True, "timeout": "7days", **options}
+        # The default limit for connecting is as long as a name lookup takes while the first name server is down.
+        options = {"allow_http": True, "timeout": "7days", "connect_timeout": "15s", **options}
         if self.url.startswith("s3:"):
             # A signature over the body takes more processor time than the rest of an upload. Objects have checksums.
             # Some stores have no bulk deletion, and the others report its failures without a status.

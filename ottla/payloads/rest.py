@@ -68,8 +68,10 @@ class Rest:
                 for number in range(TRIES):
                     if number:
                         await asyncio.sleep(PAUSE_S * 2 ** (number - 1))
+                    # The first attempt ends early, in case its connection hangs. The others allow for a slow link.
+                    limit_s = self._timeout_s if number else self._timeout_s / TRIES
                     try:
-                        return self._read(path, await self._attempt_request(method, path, body), response_type)
+                        return self._read(path, await self._attempt_request(method, path, body, limit_s), response_type)
                     except RefusedError as error:
                         if error.status not in RETRIABLE_STATUSES:
                             raise
@@ -80,9 +82,9 @@ class Rest:
             last = f"{last} within {self._timeout_s:g} s"
         raise SchemaRegistryError(f"the schema registry at {self.url} is unavailable: {last}")
 
-    async def _attempt_request(self, method: str, path: str, body: bytes | None) -> bytes:
+    async def _attempt_request(self, method: str, path: str, body: bytes | None, limit_s: float) -> bytes:
         async with (
-            httpx2.AsyncClient(verify=self._tls, auth=self._auth, timeout=self._timeout_s / TRIES) as client,
+            httpx2.AsyncClient(verify=self._tls, auth=self._auth, timeout=limit_s) as client,
             client.stream(method, self.url + path, content=body, headers=HEADERS) as response,
         ):
             text = bytearray()

@@ -51,7 +51,6 @@ OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.http2.ping_timeout_ms", UNRESPONSIVE_CLIENT_MS),
     ("grpc.keepalive_timeout_ms", UNRESPONSIVE_CLIENT_MS),
-    ("grpc.max_connection_age_grace_ms", 1000),
     # The default is two minutes.
     ("grpc.server_handshake_timeout_ms", 10_000),
 ]

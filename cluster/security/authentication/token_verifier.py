@@ -14,6 +14,7 @@ from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.settings import TokenSettings
 from ottla.cluster.security.authentication.tokens import SigningKey, key_id_of, parse_key_set, validate_token
 from ottla.common.clock import Clock, real_time
+from ottla.common.concurrency import wait_for_futures
 from ottla.common.http_connection import http_connection
 from ottla.common.node_log import get_logger
 from ottla.common.secret import without_url_secrets
@@ -21,7 +22,12 @@ from ottla.common.secret import without_url_secrets
 log = get_logger("security")
 
 DOCUMENT_BYTES_MAX = 1 << 20
-FETCH_TIMEOUT_S = 5.0
+FETCH_TIMEOUT_S = 30.0
+"""It includes the name lookup, which takes five seconds while the first name server is down."""
+SILENCE_S = 5.0
+"""The limit for each step on the connection. A node that stops waits for the thread that reads."""
+LOGIN_WAIT_S = 5.0
+"""How long a login waits for the keys. The other logins of its address wait behind it."""
 
 
 class TokenVerifier:
@@ -32,7 +38,7 @@ class TokenVerifier:
         self._settings = settings
         self._clock = clock
         self._keys: Mapping[str, SigningKey] = {}
-        self._reading = asyncio.Lock()
+        self._reading: asyncio.Task[None] | None = None
         self._next_read_s = float("-inf")
         self._has_failed = False
         self.version = 0
@@ -44,38 +50,50 @@ class TokenVerifier:
         """Return the identity that a token proves. Raises InvalidTokenError, LoginUnavailableError."""
         key_id = key_id_of(token)
         if key_id not in self._keys:
-            await self._read_keys()
-            if key_id not in self._keys and self._has_failed:
+            is_done = await self._wait_for_keys(LOGIN_WAIT_S)
+            if key_id not in self._keys and (self._has_failed or not is_done):
                 raise LoginUnavailableError("this node cannot read the keys of the identity provider: try again later")
         return validate_token(token, self._keys, self._settings, self._clock.wall_ms())
 
     async def run_key_refresh(self) -> None:
         """Read the keys periodically until cancelled, so that a removed key stops working."""
         while True:
-            await self._read_keys()
+            await self._wait_for_keys(None)
             await asyncio.sleep((self._settings.backoff_ms if self._has_failed else self._settings.refresh_ms) / 1000)
 
-    async def _read_keys(self) -> None:
-        """Read the keys unless that has just been tried: anyone can send tokens with unknown key ids."""
-        async with self._reading:
+    async def _wait_for_keys(self, limit_s: float | None) -> bool:
+        """Read the keys unless that has just been tried: anyone can send tokens with unknown key ids.
+
+        Returns False if the read goes on after the limit.
+        """
+        if self._reading is None:
             if self._clock.now_s() < self._next_read_s:
-                return
-            try:
-                async with asyncio.timeout(FETCH_TIMEOUT_S):
-                    keys = await asyncio.to_thread(read_key_set, self._settings.jwks_url)
-            except (OSError, ValueError, HTTPException) as error:
-                if not self._has_failed:
-                    reason = str(error) or "no answer in time"
-                    url = without_url_secrets(self._settings.jwks_url)
-                    log.warning("token keys cannot be read", url=url, reason=reason)
-                self._has_failed = True
-            else:
-                self._has_failed = False
-                # A new version makes all connections log in again, and anyone can cause a read.
-                self.version += _published(keys) != _published(self._keys)
-                self._keys = keys
-            finally:
-                self._next_read_s = self._clock.now_s() + self._settings.backoff_ms / 1000
+                return True
+            # No task group: the read outlives a login that gives up. It ends by its own timeout.
+            self._reading = asyncio.get_running_loop().create_task(self._read_keys())
+        done, _ = await wait_for_futures([self._reading], timeout_s=limit_s)
+        for reading in done:
+            reading.result()
+        return bool(done)
+
+    async def _read_keys(self) -> None:
+        try:
+            async with asyncio.timeout(FETCH_TIMEOUT_S):
+                keys = await asyncio.to_thread(read_key_set, self._settings.jwks_url)
+        except (OSError, ValueError, HTTPException) as error:
+            if not self._has_failed:
+                reason = str(error) or "no answer in time"
+                url = without_url_secrets(self._settings.jwks_url)
+                log.warning("token keys cannot be read", url=url, reason=reason)
+            self._has_failed = True
+        else:
+            self._has_failed = False
+            # A new version makes all connections log in again, and anyone can cause a read.
+            self.version += _published(keys) != _published(self._keys)
+            self._keys = keys
+        finally:
+            self._reading = None
+            self._next_read_s = self._clock.now_s() + self._settings.backoff_ms / 1000
 
 
 def _published(keys: Mapping[str, SigningKey]) -> dict[str, object]:
@@ -111,7 +129,7 @@ def read_key_set(url: str) -> Mapping[str, SigningKey]:
 def _download(server: str, target: str) -> bytes:
     """Redirects are not followed: they could lead to a server without TLS."""
     ends_s = real_time.monotonic() + FETCH_TIMEOUT_S
-    with closing(http_connection(server, FETCH_TIMEOUT_S, ssl.create_default_context(), use_proxy=True)) as connection:
+    with closing(http_connection(server, SILENCE_S, ssl.create_default_context(), use_proxy=True)) as connection:
         connection.request("GET", target, headers={"Accept": "application/json"})
         with connection.getresponse() as response:
             if response.status != 200:

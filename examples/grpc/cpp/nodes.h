@@ -33,6 +33,8 @@ class Nodes {
     options.SetInt("grpc.keepalive_time_ms", 10'000);
     options.SetInt("grpc.keepalive_timeout_ms", 2000);
     options.SetInt("grpc.http2.ping_timeout_ms", 2000);
+    options.SetInt("grpc.http2.bdp_probe", 0);  // on a slow link, these pings would time out behind the data
+    options.SetInt("grpc.http2.lookahead_bytes", 4 << 20);
     std::istringstream list(addresses);
     for (std::string address; std::getline(list, address, ',');) {
       clients_.emplace_back(grpc::CreateCustomChannel(address, transport, options));

@@ -16,6 +16,8 @@ OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 2000),
     ("grpc.http2.ping_timeout_ms", 2000),
+    ("grpc.http2.bdp_probe", 0),  # on a slow link, these pings would time out behind the data
+    ("grpc.http2.lookahead_bytes", 4 << 20),
 ]
 PERMANENT = {"INVALID_ARGUMENT", "NOT_FOUND", "PERMISSION_DENIED", "UNAUTHENTICATED"}
 

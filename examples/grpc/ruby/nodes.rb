@@ -7,7 +7,9 @@ class Nodes
     "grpc.enable_http_proxy" => 0, # remove this to use https_proxy
     "grpc.keepalive_time_ms" => 10_000,
     "grpc.keepalive_timeout_ms" => 2000,
-    "grpc.http2.ping_timeout_ms" => 2000
+    "grpc.http2.ping_timeout_ms" => 2000,
+    "grpc.http2.bdp_probe" => 0, # on a slow link, these pings would time out behind the data
+    "grpc.http2.lookahead_bytes" => 4 << 20
   }.freeze
   PERMANENT = [GRPC::InvalidArgument, GRPC::NotFound, GRPC::PermissionDenied, GRPC::Unauthenticated].freeze
 

@@ -96,7 +96,8 @@ class ConditionalWrite:
 
         async def publish(channel: grpc.aio.Channel) -> Any:
             stub: Any = MessagingServiceStub(channel)
-            return await stub.PublishConditional(self.request, timeout=call_timeout_s(ATTEMPT_TIMEOUT_S))
+            timeout_s = call_timeout_s(ATTEMPT_TIMEOUT_S + self._view.patience.extra_s)
+            return await stub.PublishConditional(self.request, timeout=timeout_s)
 
         try:
             published: pb.PublishedRecord = (await self._view.call_node(address, publish)).published.records[-1]

@@ -5,6 +5,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
+import httpx2
 import msgspec
 import pytest
 from hypothesis import given
@@ -14,6 +15,7 @@ from ottla.payloads.avro import AvroSchema
 from ottla.payloads.decoding import Decoder
 from ottla.payloads.errors import PayloadError, SchemaRegistryError
 from ottla.payloads.registry import SchemaRegistry
+from ottla.payloads.rest import Rest
 from ottla.payloads.schemas import ProtobufSchema, framed
 from ottla.payloads.targets import target
 from tests.ottla.payloads import messages
@@ -198,3 +200,15 @@ def test_random_bytes_raise_only_payload_errors(schema: AvroSchema, payload: byt
 def test_message_indexes_are_bounded(payload: bytes) -> None:
     with pytest.raises(PayloadError, match=r"the value (does not say which|names a message nested in)"):
         ProtobufSchema("").read(payload, target(messages.Money))
+
+
+@pytest.mark.virtual_time
+async def test_a_registry_that_needs_half_of_the_timeout_is_reached(monkeypatch):
+    async def attempt(_rest, _method, _path, _body, limit_s):
+        await asyncio.sleep(min(5, limit_s))
+        if limit_s < 5:
+            raise httpx2.ConnectTimeout("")
+        return b"[]"
+
+    monkeypatch.setattr(Rest, "_attempt_request", attempt)
+    assert await Rest("http://registry", None, None, 10).get("/subjects", list) == []

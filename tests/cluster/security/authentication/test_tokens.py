@@ -212,3 +212,16 @@ async def test_a_refused_token_is_checked_again_because_its_key_may_be_new(tmp_p
     assert sum(each.get("count", 1) for each in await lab.audited() if each["event"] == "login") == 1
     write_key_set(file, "ec", "second")
     await check(early)
+
+
+@pytest.mark.virtual_time
+async def test_a_slow_read_of_the_keys_outlives_the_login_that_has_caused_it(monkeypatch):
+    async def read_slowly(*_):
+        await asyncio.sleep(8)
+        return parse_key_set(key_set("ec"))
+
+    monkeypatch.setattr(asyncio, "to_thread", read_slowly)
+    verifier = TokenVerifier(SETTINGS._replace(jwks_url="https://provider/keys"), SetClock(wall=NOW_S * 1000))
+    with pytest.raises(LoginUnavailableError):
+        await verifier.verify_token(token(LATER, "ec"))
+    assert await verifier.verify_token(token(LATER, "ec"))
