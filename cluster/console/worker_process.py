@@ -44,6 +44,7 @@ from ottla.common.concurrency import run_uncancelled
 from ottla.common.node_log import get_logger
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.config_definitions import PROTOBUF_MESSAGE_KEY
 from ottla.kraft.metadata_cache import Metadata
 
 if TYPE_CHECKING:
@@ -113,7 +114,7 @@ class ConsoleWorker:
         slot = self._for_filters if "filter" in parse_qs(request.query) else self._general
         slot.begin_request(client_of(request.caller))
         try:
-            message = msgspec.json.encode(WorkerRequest(request, self._peer_access()))
+            message = msgspec.json.encode(WorkerRequest(request, self._peer_access(), self._protobuf_messages()))
             reader, writer = await slot.open_connection()
             with closing(writer):
                 async with asyncio.timeout(FIRST_REPLY_S):
@@ -141,6 +142,10 @@ class ConsoleWorker:
             ) from None
         finally:
             slot.end_request(client_of(request.caller))
+
+    def _protobuf_messages(self) -> dict[str, str]:
+        configs = self._metadata.image.configs.items()
+        return {resource.name: name for resource, values in configs if (name := values.get(PROTOBUF_MESSAGE_KEY))}
 
     def _peer_access(self) -> PeerAccess:
         """List this node first and fenced nodes last: the SDK tries them in this order."""
@@ -249,6 +254,7 @@ def _settings_of(config: NodeConfig) -> WorkerSettings:
         config.console_download_enable,
         parse_masking_rules(config.console_masking_rules),
         config.console_schema_registry_url.reveal(),
+        config.console_protobuf_descriptor_set,
     )
 
 

@@ -30,6 +30,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     masking_rules: list[MaskingRule] = []
     schema_registry_url: str = ""
     """May contain a password."""
+    protobuf_descriptor_set: str = ""
 
     def __repr__(self) -> str:
         return "WorkerSettings()"
@@ -71,6 +72,8 @@ class WorkerRequest(msgspec.Struct, frozen=True):
 
     request: ApiRequest
     access: PeerAccess
+    protobuf_messages: dict[str, str] = {}
+    """By topic. The worker cannot ask for them: a user who may read a topic need not be allowed to see its settings."""
 
 
 class ReplyHead(msgspec.Struct, frozen=True):

@@ -412,6 +412,13 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             '`[{"topics": "payments*", "fields": ["card"], "patterns": ["[0-9]{16}"]}]`. Give all nodes the same rules.'
         ),
     ] = ""
+    console_protobuf_descriptor_set: Annotated[
+        str,
+        Meta(
+            description="The file with the Protobuf messages that topics name in `console.protobuf.message`, from "
+            "`protoc --include_imports --descriptor_set_out`. The web console reads it again when it changes."
+        ),
+    ] = ""
     console_schema_registry_url: Annotated[
         Secret,
         Meta(

@@ -82,6 +82,15 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             "CPU time."
         ),
     ] = "producer"
+    console_protobuf_message: Annotated[
+        str,
+        Meta(
+            pattern=r"^([A-Za-z_][A-Za-z0-9_.]{0,254})?$",
+            title="the full name of a message, such as shop.Order",
+            description="The Protobuf message of the values. The web console finds it in the node's "
+            "`console.protobuf.descriptor.set`, and shows and takes JSON. It needs metadata level 8.",
+        ),
+    ] = ""
     delete_retention_ms: Annotated[
         int,
         Meta(
@@ -726,6 +735,7 @@ def _broker_keys() -> dict[str, Definition]:
 
 TOPIC_KEYS = types.MappingProxyType(dict(sorted(definitions(TopicConfig).items())))
 BROKER_KEYS = types.MappingProxyType(_broker_keys())
+PROTOBUF_MESSAGE_KEY = "console.protobuf.message"
 THROTTLED_REPLICAS_KEYS = frozenset(
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"]
 )
@@ -743,4 +753,7 @@ KAFKA_TOPIC_KEYS = frozenset(
 )
 """The topic keys that have no effect."""
 
-assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS - KAFKA_TOPIC_KEYS - {TIERED_KEY}
+assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS - KAFKA_TOPIC_KEYS - {
+    TIERED_KEY,
+    PROTOBUF_MESSAGE_KEY,
+}

@@ -1,11 +1,15 @@
 """Makes records from the lines of `ottla produce`. Pure."""
 
 import os
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ottla.client.errors import ClientError
 from ottla.client.json_records import JsonRecord, decode
 from ottla.records.record import Header
+
+ToProtobuf = Callable[[bytes], bytes]
+"""Converts JSON. Raises ClientError."""
 
 
 def unescaped(separator: str) -> bytes:
@@ -20,10 +24,13 @@ class PlainLines(NamedTuple):
     partition: int | None
     headers: tuple[Header, ...]
     has_tombstones: bool
+    to_protobuf: ToProtobuf | None = None
 
-    def parse(self, line: bytes) -> JsonRecord:
+    def parse(self, line: bytes) -> JsonRecord | None:
         """Raises ClientError."""
-        separator, partition, headers, has_tombstones = self
+        separator, partition, headers, has_tombstones, to_protobuf = self
+        if to_protobuf and not has_tombstones and not line.strip():
+            return None
         key, value = None, line
         if separator:
             key, found, value = line.partition(separator)
@@ -32,7 +39,9 @@ class PlainLines(NamedTuple):
                     f"{line[:60].decode(errors='replace')!r} has no key separator {os.fsdecode(separator)!r}: omit "
                     "--key-separator to send records without keys"
                 )
-        return JsonRecord("", None if has_tombstones and not value else value, key, partition, None, headers)
+        if has_tombstones and not value:
+            return JsonRecord("", None, key, partition, None, headers)
+        return JsonRecord("", to_protobuf(value) if to_protobuf else value, key, partition, None, headers)
 
 
 class RecordLines(NamedTuple):
@@ -40,12 +49,13 @@ class RecordLines(NamedTuple):
 
     topic: str
     keeps_partitions: bool
+    to_protobuf: ToProtobuf | None = None
 
     def parse(self, line: bytes) -> JsonRecord | None:
         """Raises ClientError."""
         if not line or line.isspace():
             return None
-        topic, value, key, partition, timestamp_ms, headers = decode(line, self.topic)
+        topic, value, key, partition, timestamp_ms, headers = decode(line, self.topic, self.to_protobuf)
         if self.keeps_partitions and partition is None:
             raise ClientError("it has no partition: add one, or omit --keep-partitions")
         return JsonRecord(topic, value, key, partition if self.keeps_partitions else None, timestamp_ms, headers)

@@ -5,8 +5,11 @@ import sys
 from collections.abc import Sequence
 from typing import Any, BinaryIO
 
+import msgspec
+
+from ottla.cli.protobuf_values import ProtobufValues
 from ottla.cli.terminal import for_output
-from ottla.client.json_records import encode
+from ottla.client.json_records import as_fields, encode
 from ottla.client.records import ConsumerRecord
 
 _FIELDS = re.compile(r"%[tpoTkvh%]|\\[nt0\\]")
@@ -21,22 +24,37 @@ class Printer:
     Raises ValueError for an unknown placeholder.
     """
 
-    def __init__(self, out: BinaryIO, form: str) -> None:
+    def __init__(self, out: BinaryIO, form: str, protobuf: ProtobufValues | None = None) -> None:
         self._out = out
+        self._protobuf = protobuf
         self._json = form == "json"
         self._parts = _parse(form)
 
     def show(self, records: Sequence[ConsumerRecord]) -> None:
         """Print records and flush, because another program may read the output."""
-        if self._json:
+        protobuf = self._protobuf
+        if self._json and protobuf:
+            parts = [msgspec.json.encode(as_fields(each) | _decoded(each, protobuf)) + b"\n" for each in records]
+        elif self._json:
             parts = [encode(record) + b"\n" for record in records]
         else:
+            records = [_with_json(each, protobuf) for each in records] if protobuf else records
             escaped = for_output if sys.stdout.isatty() else bytes
             parts = [
                 part if isinstance(part, bytes) else escaped(part(each)) for each in records for part in self._parts
             ]
         self._out.write(b"".join(parts))
         self._out.flush()
+
+
+def _decoded(record: ConsumerRecord, protobuf: ProtobufValues) -> dict[str, Any]:
+    return protobuf.as_fields(record.value, f"{record.topic}-{record.partition}@{record.offset}")
+
+
+def _with_json(record: ConsumerRecord, protobuf: ProtobufValues) -> ConsumerRecord:
+    if record.value is None:
+        return record
+    return record._replace(value=msgspec.json.encode(_decoded(record, protobuf)["value"]))
 
 
 def _parse(form: str) -> list[Any]:

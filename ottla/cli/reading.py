@@ -29,7 +29,8 @@ Start = Any
 class Filter:
     """Selects records. Raises re.error for an invalid pattern."""
 
-    def __init__(self, key: str = "", grep: str = "") -> None:
+    def __init__(self, key: str = "", grep: str = "", searched_text: Callable[[bytes], bytes] = bytes) -> None:
+        self._searched_text = searched_text
         self._key = key.encode() if key else None
         self._pattern = re.compile(grep.encode()) if grep else None
 
@@ -37,7 +38,9 @@ class Filter:
         """Return whether the record matches."""
         if self._key is not None and record.key != self._key:
             return False
-        return self._pattern is None or self._pattern.search(record.value or b"") is not None
+        if self._pattern is None:
+            return True
+        return self._pattern.search(b"" if record.value is None else self._searched_text(record.value)) is not None
 
 
 async def poll_readable(

@@ -12,6 +12,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Topic
+from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, time_ms
 from ottla.common.wording import counted
@@ -102,6 +103,8 @@ def produce(
     tombstones: Tombstones = False,
     acks: Annotated[str, typer.Option(help="Which replicas must acknowledge a record: all, leader or none.")] = "all",
     max_block: Annotated[float, typer.Option(help="How many seconds to wait for the topic's metadata.")] = 5.0,
+    proto: Proto = None,
+    message: MessageName = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
@@ -127,8 +130,9 @@ def produce(
     if keep_partitions and not records:
         raise typer.BadParameter("it needs --records", param_hint="--keep-partitions")
     headers = tuple((key, os.fsencode(value)) for key, value in common.parse_pairs("--header", header or []))
-    plain = PlainLines(unescaped(key_separator), partition, headers, tombstones)
-    parse = RecordLines(topic, keep_partitions).parse if records else plain.parse
+    to_protobuf = protobuf.encode if (protobuf := chosen_values(proto, message)) else None
+    plain = PlainLines(unescaped(key_separator), partition, headers, tombstones, to_protobuf)
+    parse = RecordLines(topic, keep_partitions, to_protobuf).parse if records else plain.parse
     file = None if str(records or file) == "-" else records or file
 
     async def work() -> int:
@@ -136,7 +140,7 @@ def produce(
         async with Producer(bootstrap, **settings) as producer:
             await producer.partitions_for(topic)
             lines = LineProducer(producer, topic, parse, prints_offsets=json)
-            if records and file is not None and file.is_file():
+            if (records or protobuf) and file is not None and file.is_file():
                 await lines.check(file)
             return await lines.send(_arguments(values) if values else lines.read(file))
 
@@ -168,6 +172,8 @@ def consume(
     grep: Grep = "",
     isolation_level: Isolation = "read_committed",
     format_: Format = "%v\\n",
+    proto: Proto = None,
+    message: MessageName = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
@@ -186,12 +192,13 @@ def consume(
     if group and partition:
         raise typer.BadParameter("--group cannot be combined with --partition: the group assigns the partitions")
     start = "earliest" if from_beginning else _start(offset, timestamp)
+    protobuf = chosen_values(proto, message)
     try:
-        printer = Printer(sys.stdout.buffer, "json" if json else format_)
+        printer = Printer(sys.stdout.buffer, "json" if json else format_, protobuf)
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--format") from None
     try:
-        record_filter = Filter(key, grep)
+        record_filter = Filter(key, grep, protobuf.searched_text if protobuf else bytes)
     except re.error as error:
         raise typer.BadParameter(f"{grep!r}: {error}", param_hint="--grep") from None
     reading = Reading(topic, group, partition or (), start, record_filter, max_messages, exit_at_end, isolation_level)

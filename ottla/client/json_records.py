@@ -1,6 +1,7 @@
 """Records as JSON lines: the format of `ottla consume --json`, of `ottla produce --records` and of test data."""
 
 import base64
+from collections.abc import Callable
 from typing import Annotated, Any, NamedTuple
 
 import msgspec
@@ -23,23 +24,29 @@ class JsonRecord(NamedTuple):
 
 def encode(record: ConsumerRecord) -> bytes:
     """Encode a record as a line, without the line ending. Values that are not UTF-8 become {"base64": ...}."""
-    return msgspec.json.encode(
-        {
-            "topic": record.topic,
-            "partition": record.partition,
-            "offset": record.offset,
-            "timestamp_ms": record.timestamp_ms,
-            "key": plain(record.key),
-            "value": plain(record.value),
-            "headers": [[key, plain(value)] for key, value in record.headers],
-        }
-    )
+    return msgspec.json.encode(as_fields(record))
 
 
-def decode(line: bytes | str, default_topic: str = "") -> JsonRecord:
+def as_fields(record: ConsumerRecord) -> dict[str, Any]:
+    """Return the fields of a record's line."""
+    return {
+        "topic": record.topic,
+        "partition": record.partition,
+        "offset": record.offset,
+        "timestamp_ms": record.timestamp_ms,
+        "key": plain(record.key),
+        "value": plain(record.value),
+        "headers": [[key, plain(value)] for key, value in record.headers],
+    }
+
+
+def decode(
+    line: bytes | str, default_topic: str = "", to_protobuf: Callable[[bytes], bytes] | None = None
+) -> JsonRecord:
     """Decode a line, and ignore its offset. Raises ClientError for an invalid line.
 
-    A value may be any JSON; anything but a string is sent as JSON, with the digits of its numbers.
+    A value may be any JSON; anything but a string is sent as JSON, with the digits of its numbers. With
+    `to_protobuf`, the JSON is converted, and only {"base64": ...} is sent as it is.
     """
     try:
         decoded = _DECODER.decode(line)
@@ -49,7 +56,7 @@ def decode(line: bytes | str, default_topic: str = "") -> JsonRecord:
             raise ValueError("it has no topic")
         return JsonRecord(
             decoded.topic or default_topic,
-            _bytes(decoded.value),
+            _protobuf(decoded, to_protobuf) if to_protobuf or decoded.message else _bytes(decoded.value),
             _bytes(decoded.key),
             decoded.partition,
             decoded.timestamp_ms,
@@ -68,9 +75,27 @@ class _JsonLine(msgspec.Struct, forbid_unknown_fields=True, gc=False):
     timestamp_ms: Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)] | None = None
     headers: tuple[tuple[str, Any], ...] = ()
     masked: bool = False
+    message: str = ""
+    """The Protobuf message from which the value was decoded."""
+    unknown_fields: bool = False
 
 
 _DECODER = msgspec.json.Decoder(_JsonLine, float_hook=msgspec.Raw)
+
+
+def _protobuf(line: _JsonLine, to_protobuf: Callable[[bytes], bytes] | None) -> bytes | None:
+    if line.unknown_fields:
+        raise ValueError(f"it lacks the stored fields that {line.message} does not have; export it without --proto")
+    if to_protobuf is None:
+        raise ValueError(f"its value is {line.message} written as JSON; add --proto and --message")
+    if line.message:
+        return to_protobuf(msgspec.json.encode(line.value))
+    value = _bytes(line.value)
+    return value if value is None or _is_base64(line.value) else to_protobuf(value)
+
+
+def _is_base64(value: Any) -> bool:
+    return isinstance(value, dict) and value.keys() == {"base64"}
 
 
 def _line_excerpt(line: bytes | str) -> str:
@@ -92,6 +117,6 @@ def _bytes(value: Any) -> bytes | None:
         return None
     if isinstance(value, str):
         return value.encode()
-    if isinstance(value, dict) and value.keys() == {"base64"}:
+    if _is_base64(value):
         return base64.b64decode(value["base64"], validate=True)
     return msgspec.json.encode(value)

@@ -81,7 +81,7 @@ def parse_toml(text: str) -> dict[str, Any]:
 
     structure = _STRING_OR_COMMENT.sub("", text)
     depths = accumulate(1 if bracket[0] in "[{" else -1 for bracket in _BRACKET.finditer(structure))
-    if _LONG_KEY.search(structure) or any(depth > DEPTH_MAX for depth in depths):
+    if any(depth > DEPTH_MAX for depth in depths) or _LONG_KEY.search(structure):
         raise ValueError(f"it is nested deeper than the limit of {DEPTH_MAX} levels")
     return tomllib.loads(text, parse_float=_unambiguous_float)
 

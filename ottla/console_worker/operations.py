@@ -16,14 +16,14 @@ from ottla.console_worker.messages.record_viewer import RecordViewer
 from ottla.console_worker.messages.search_operations import MessageSearchOperations
 
 
-def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings) -> list[object]:
+def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings, viewer: RecordViewer) -> list[object]:
     """Create the objects, without I/O. They serve all users, so their caches need the caller in the key.
 
     Args:
         bootstrap: The peer listeners of all nodes; the worker keeps this list current. An SDK client that an operation
             creates with it acts as the caller of that request, and must end with the request.
     """
-    viewer, handler_topics = RecordViewer(settings), HandlerTopicCache()
+    handler_topics = HandlerTopicCache()
     return [
         LabLoads(bootstrap),
         TopicOperations(bootstrap),

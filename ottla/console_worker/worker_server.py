@@ -23,6 +23,7 @@ from ottla.cluster.console.worker_protocol import (
 from ottla.common.concurrency import run_until_first_ends
 from ottla.common.node_log import get_logger
 from ottla.console_worker.forwarding import ForwardingChannels, PeerConnections
+from ottla.console_worker.messages.record_viewer import RecordViewer
 from ottla.console_worker.operations import worker_operations
 from ottla.errors import ErrorCode, OttlaError, first_error
 from ottla.kraft.metadata.errors import ResourceNotFoundError
@@ -39,7 +40,8 @@ class WorkerServer:
 
     def __init__(self, settings: WorkerSettings) -> None:
         self._connections = PeerConnections()
-        self._routes = ApiRoutes(worker_operations(self._connections.bootstrap, settings))
+        self._viewer = RecordViewer(settings)
+        self._routes = ApiRoutes(worker_operations(self._connections.bootstrap, settings, self._viewer))
 
     async def serve_requests(self, control: socket.socket) -> None:
         """Accept the sockets that the node passes. End the process as soon as the node has ended."""
@@ -89,6 +91,7 @@ class WorkerServer:
                 f"there is no operation {request.method} {PREFIX}{request.path[:200]}: {PREFIX}/openapi.json lists them"
             )
         await self._connections.use_access(message.access)
+        await self._viewer.messages.use_names(message.protobuf_messages)
         CHANNELS.set(ForwardingChannels(self._connections, request.caller))
         result = await call.call_operation()
         if isinstance(result, Download):

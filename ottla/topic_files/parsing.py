@@ -56,7 +56,7 @@ def parse(text: str, file_name: str) -> TopicFile:
     try:
         document = parse_toml(text)
     except ValueError as error:
-        if _YAML.search(text):
+        if _YAML.search(text, 0, 1 << 16):
             raise TopicFileError([f"{file_name} {_NOT_YAML}"]) from None
         raise TopicFileError([f"{file_name} is not valid TOML: {error}"]) from None
     return _Parser(file_name, text).parse(document)

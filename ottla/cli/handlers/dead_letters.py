@@ -12,6 +12,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
+from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, echo_time, time_ms
 from ottla.common.commands import command_line
@@ -83,9 +84,16 @@ def list_(
 
 @app.command()
 def show(
-    group: Group, number: Number, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False
+    group: Group,
+    number: Number,
+    proto: Proto = None,
+    message: MessageName = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
 ) -> None:
     """Show a dead letter: its origin, the handler's exception, and the record."""
+    import msgspec
+
     from ottla.cli.handlers import dead_letters_output
     from ottla.dead_letters.dead_letters import DeadLetters
 
@@ -93,11 +101,16 @@ def show(
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
             return await dead_letters.dead_letter(number)
 
+    protobuf = chosen_values(proto, message)
     entry, dead_letter = common.ask(work())
+    decoded = msgspec.to_builtins(protobuf.as_fields(dead_letter.value, f"dead letter {number}")) if protobuf else {}
     if json:
-        common.print_json(dead_letters_output.facts(entry, dead_letter))
+        # A dead letter's own `message` is that of its exception.
+        decoded.pop("message", None)
+        common.print_json(dead_letters_output.facts(entry, dead_letter) | decoded)
     else:
-        echo("\n".join(dead_letters_output.format_entry(entry, dead_letter)))
+        value = msgspec.json.encode(decoded["value"]) if "message" in decoded else dead_letter.value
+        echo("\n".join(dead_letters_output.format_entry(entry, dead_letter, value)))
 
 
 @app.command()

@@ -41,8 +41,8 @@ def print_list(entries: Sequence[DeadLetterEntry], *, with_status: bool) -> None
     common.print_lines(columns, rows)
 
 
-def format_entry(entry: DeadLetterEntry, dead_letter: DeadLetterRecord) -> Iterator[str]:
-    """Return the lines that describe a dead letter."""
+def format_entry(entry: DeadLetterEntry, dead_letter: DeadLetterRecord, shown_value: bytes | None) -> Iterator[str]:
+    """Return the lines that describe a dead letter, with its value as stored or as decoded."""
     yield f"dead letter {entry.number}, {entry.status.value}"
     yield f"record     {_place(entry)}, key {as_line(key_text(entry.key))}, of {as_time(entry.origin.timestamp_ms)}"
     yield f"given up   {as_time(entry.died_ms)}; attempts: {entry.reason.attempts}"
@@ -53,7 +53,7 @@ def format_entry(entry: DeadLetterEntry, dead_letter: DeadLetterRecord) -> Itera
         yield f"header     {as_line(name)}: {as_line(key_text(value))}"
     if dead_letter.reason.trace:
         yield f"\n{dead_letter.reason.trace.rstrip()}"
-    yield f"\n{shown(dead_letter.value)}"
+    yield f"\n{shown(shown_value)}"
 
 
 def shown(value: bytes | None) -> str:

@@ -82,6 +82,11 @@ class DeadLetterOperations:
     @route("GET", "/groups/{group}/dead-letters/{number}")
     async def show_dead_letter(self, caller: Caller, request: NumberedDeadLetter) -> DeadLetterDetail:
         """Return a dead letter with its record and the traceback of its exception."""
+        return (await self._read_dead_letter(caller, request))[1]
+
+    async def _read_dead_letter(
+        self, caller: Caller, request: NumberedDeadLetter
+    ) -> tuple[DeadLetterEntry, DeadLetterDetail]:
         async with reading_logs(self._bootstrap) as access:
             index, coverage = await self._read_index(access, caller, request.group)
             entry = index.entry(request.number)
@@ -92,8 +97,10 @@ class DeadLetterOperations:
             stored, record = await topic.dead_letter(entry.number), await topic.record(entry.at)
         viewer = DeadLetterViewer(self._viewer, request.group)
         view = await viewer.view_content(entry, record)
-        is_whole_text = view.value.format in ("json", "text", "null") and not view.value.is_cut and not view.is_masked
-        return DeadLetterDetail(
+        is_text = view.value.format in ("json", "text", "null", "protobuf")
+        # A note tells of a schema id or of unknown fields, which an edit would lose.
+        is_whole_text = is_text and not (view.value.is_cut or view.value.note or view.is_masked)
+        return entry, DeadLetterDetail(
             await viewer.view_row(entry),
             view,
             viewer.mask_text(entry, stored.reason.trace),
@@ -104,13 +111,15 @@ class DeadLetterOperations:
     @route("POST", "/groups/{group}/dead-letters/{number}/value")
     async def edit_dead_letter(self, caller: Caller, request: DeadLetterEdit) -> ChangeResult:
         """Replace the value of a waiting dead letter, for its redrive."""
-        if not (await self.show_dead_letter(caller, request)).is_editable:
+        entry, detail = await self._read_dead_letter(caller, request)
+        if not detail.is_editable:
             raise InvalidRequestError(
                 f"the console edits only dead letters that wait, and whose value it shows completely, as text and "
                 f"without masking; use `{command_line('ottla dead-letters edit {} {}', request.group, request.number)}`"
             )
+        value = DeadLetterViewer(self._viewer, request.group).encode_value(entry, request.value)
         async with DeadLetters(request.group, bootstrap=self._bootstrap) as dead_letters:
-            await dead_letters.edit(request.number, request.value.encode())
+            await dead_letters.edit(request.number, value)
         return ChangeResult()
 
     @route("POST", "/groups/{group}/dead-letters/redrive")

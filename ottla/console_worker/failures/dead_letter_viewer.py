@@ -57,6 +57,11 @@ class DeadLetterViewer:
         )
         return msgspec.structs.replace(view, headers=view.headers[len(origins) :], header_count=len(record.headers))
 
+    def encode_value(self, entry: DeadLetterEntry, text: str) -> bytes:
+        """Return the bytes for an edited value, which is JSON if the topic has Protobuf. Raises InvalidRequestError."""
+        name = self._viewer.messages.message_name(self._topic, _origins(entry))
+        return self._viewer.messages.encode(name, text) if name else text.encode()
+
     def mask_text(self, entry: DeadLetterEntry, text: str) -> str:
         """Mask the message or the traceback of a dead letter's exception."""
         return self._viewer.mask_failure_text(self._topic, text, _origins(entry))

@@ -43,7 +43,7 @@ class ValueMask:
         if value.format == "text" and not self._fields:
             return Payload("text", self._mask_patterns(value.content))
         if value.format in STRUCTURED and (not self._fields or _has_field_names(value.content)):
-            return Payload(value.format, self._mask_part(value.content, 0), note=value.note)
+            return value._replace(content=self._mask_part(value.content, 0), source=None)
         return HIDDEN
 
     def mask_quotation(self, text: str) -> str:
@@ -108,10 +108,10 @@ class TopicMasks:
         origins = [topic]
         # An edited dead letter does not name the topic that the group has read.
         if topic.endswith(f".{DEAD_LETTERS}") and all(name != DECISION for name, _ in headers):
-            sources = _named_topics(headers, f"{PREFIX}original-topic", READ_FROM)
+            sources = named_topics(headers, f"{PREFIX}original-topic", READ_FROM)
             origins = sources if 0 < len(sources) <= ORIGINS_MAX else origins
         # A retry topic can have any suffix, so only its records name the main topic.
-        return self._mask_of_topics(topic, (*origins, *_named_topics(headers, f"{RETRY_ORIGIN}topic")[:ORIGINS_MAX]))
+        return self._mask_of_topics(topic, (*origins, *named_topics(headers, f"{RETRY_ORIGIN}topic")[:ORIGINS_MAX]))
 
     def _create_mask(self, topic: str, origins: Sequence[str]) -> ValueMask | None:
         rules = [
@@ -122,7 +122,8 @@ class TopicMasks:
         return ValueMask(rules) if rules else None
 
 
-def _named_topics(headers: Sequence[Header], *names: str) -> list[str]:
+def named_topics(headers: Sequence[Header], *names: str) -> list[str]:
+    """Return the topics in the headers with these names."""
     return [data.decode(errors="replace").partition(" ")[0][:256] for name, data in headers if data and name in names]
 
 

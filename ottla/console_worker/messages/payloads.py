@@ -7,6 +7,7 @@ from typing import Any, Literal, NamedTuple, Protocol
 import msgspec
 
 from ottla.payloads.errors import PayloadError
+from ottla.payloads.protobuf_json import MessageType
 from ottla.payloads.schemas import HEAD_BYTES, is_framed, schema_id
 
 DECODED_BYTES_MAX = 4 << 20
@@ -33,6 +34,7 @@ class Payload(NamedTuple):
     """The JSON that it was decoded from, which has the exact digits of its numbers."""
     note: str = ""
     """A remark for the user."""
+    has_unknown_fields: bool = False
 
     def as_text(self) -> str:
         """Return JSON for a structured format, and pairs of digits for hex."""
@@ -78,6 +80,15 @@ def decode_payload(data: bytes | None, chosen: ChosenFormat, schemas: Mapping[in
     return text_or_bytes(data)
 
 
+def protobuf_payload(message: MessageType, data: bytes) -> Payload:
+    """Decode a Protobuf message, and note if the JSON is not all of it. Raises PayloadError."""
+    if len(data) > DECODED_BYTES_MAX:
+        raise PayloadError(f"it is larger than {DECODED_BYTES_MAX >> 20} MiB")
+    content, has_unknown_fields = message.decode(data)
+    note = f"It has unknown fields, which {message.name} lacks and which are not shown." if has_unknown_fields else ""
+    return Payload("protobuf", content, note=note, has_unknown_fields=has_unknown_fields)
+
+
 def text_or_bytes(data: bytes, note: str = "") -> Payload:
     """Return text if the data is UTF-8 without the control characters of binary formats."""
     if _CONTROL.search(data) is None:
@@ -111,4 +122,5 @@ def _decode_registered(data: bytes, schemas: Mapping[int, RegisteredFormat]) -> 
             if payload_schema_id
             else "it does not begin with a schema id"
         )
-    return schemas[payload_schema_id].decode_framed(data[HEAD_BYTES:])._replace(note=f"Schema {payload_schema_id}.")
+    payload = schemas[payload_schema_id].decode_framed(data[HEAD_BYTES:])
+    return payload._replace(note=f"Schema {payload_schema_id}. {payload.note}".rstrip())

@@ -27,15 +27,21 @@ class JsonLinesFile:
 
     def encode_line(self, record: ConsumerRecord) -> bytes:
         """Return one line. The viewer must have loaded the record's schemas."""
+        value = self._viewer.decode_value(record, self._chosen)
         fields = {
             "topic": record.topic,
             "partition": record.partition,
             "offset": record.offset,
             "timestamp_ms": record.timestamp_ms,
             "key": _as_json(self._viewer.decode_key(record)),
-            "value": _as_json(self._viewer.decode_value(record, self._chosen)),
+            "value": _as_json(value),
             "headers": [[name, plain(data)] for name, data in self._viewer.visible_headers(record)],
         }
+        if value.format == "protobuf" and (name := self._viewer.messages.message_name(record.topic, record.headers)):
+            # Without these, an import would store the JSON, or lose fields.
+            fields["message"] = name
+            fields |= {"unknown_fields": True} if value.has_unknown_fields else {}
+            fields |= {"masked": True} if self._viewer.is_masked(record) else {}
         return msgspec.json.encode(fields) + b"\n"
 
 

@@ -14,7 +14,9 @@ from ottla.cluster.security.caller import Caller
 from ottla.console_worker.messages.labeled_records import labeled_records
 from ottla.console_worker.messages.record_viewer import DETAILS, RecordView, RecordViewer
 from ottla.console_worker.messages.requests import MessageAddress, MessageSelection, MessageViewRequest, NewMessage
+from ottla.console_worker.messages.topic_messages import TopicMessages
 from ottla.console_worker.messages.topic_scan import count_partitions, select_partitions
+from ottla.kraft.metadata.config_definitions import PROTOBUF_MESSAGE_KEY
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
 from ottla.records.batch import iter_headers
 from ottla.records.record import Header
@@ -40,7 +42,9 @@ class MessageOperations:
         """Append a record, and return its position."""
         key = None if request.key is None else request.key.encode()
         headers = [(name, text.encode()) for name, text in request.headers]
-        return await self._send(request.topic, request.partition, key, _encode_value(request), headers)
+        return await self._send(
+            request.topic, request.partition, key, _encode_value(request, self._viewer.messages), headers
+        )
 
     @route("POST", "/topics/{topic}/messages/{partition}/{offset}/resend")
     async def resend_message(self, _caller: Caller, request: MessageAddress) -> MessageAddress:
@@ -83,9 +87,14 @@ class MessageOperations:
         raise ResourceNotFoundError(f"{missing}: compaction has removed it; search for its key")
 
 
-def _encode_value(message: NewMessage) -> bytes | None:
+def _encode_value(message: NewMessage, messages: TopicMessages) -> bytes | None:
     if message.value is None:
         return None
+    name = messages.message_name(message.topic)
+    if name and message.value_format in ("json", "protobuf"):
+        return messages.encode(name, message.value)
+    if message.value_format == "protobuf":
+        raise InvalidRequestError(f"{message.topic} names no Protobuf message: set its {PROTOBUF_MESSAGE_KEY}")
     try:
         if message.value_format == "hex":
             return bytes.fromhex(message.value)

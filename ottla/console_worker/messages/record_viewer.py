@@ -15,10 +15,13 @@ from ottla.console_worker.messages.payloads import (
     PayloadFormat,
     decode_payload,
     guess_format,
+    protobuf_payload,
     registered_id,
     text_or_bytes,
 )
 from ottla.console_worker.messages.registry_formats import RegistryFormats
+from ottla.console_worker.messages.topic_messages import TopicMessages
+from ottla.payloads.errors import PayloadError
 from ottla.records.record import Header
 
 
@@ -80,6 +83,7 @@ class RecordViewer:
     def __init__(self, settings: WorkerSettings) -> None:
         self._masks = TopicMasks(settings.masking_rules)
         self._formats = RegistryFormats(settings.schema_registry_url)
+        self.messages = TopicMessages(settings.protobuf_descriptor_set)
 
     async def view_record(
         self, record: ConsumerRecord, limits: ViewLimits = DETAILS, chosen: ChosenFormat = "auto"
@@ -122,9 +126,23 @@ class RecordViewer:
     def decode_value(self, record: ConsumerRecord, chosen: ChosenFormat) -> Payload:
         """Return the masked value. The chosen format does not count for a masked one: it could hide the fields."""
         mask = self._masks.find_mask(record.topic, record.headers)
-        if mask is None:
+        return self._decode(record, chosen) if mask is None else mask.mask_value(self._decode(record, "auto"))
+
+    def _decode(self, record: ConsumerRecord, chosen: ChosenFormat) -> Payload:
+        name = self.messages.message_name(record.topic, record.headers)
+        # No Protobuf message begins with the zero byte of a schema id.
+        if (
+            not name
+            or chosen != "auto"
+            or record.value is None
+            or self._formats.has_format(registered_id(record.value))
+        ):
             return decode_payload(record.value, chosen, self._formats.known)
-        return mask.mask_value(decode_payload(record.value, "auto", self._formats.known))
+        try:
+            return protobuf_payload(self.messages.find_message(name), record.value)
+        except PayloadError as error:
+            # Every masking rule hides bytes, but not text.
+            return Payload("hex", record.value, note=f"Not decoded: {str(error)[:300]}.")
 
     def visible_headers(self, record: ConsumerRecord) -> Sequence[Header]:
         """Return the masked headers."""

@@ -1,19 +1,17 @@
 """Finds the formats of payloads in the schema registry of `console.schema.registry.url`."""
 
 import asyncio
-import base64
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
-from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
-from google.protobuf.message import DecodeError, Message
 
-from ottla.console_worker.messages.payloads import Payload, RegisteredFormat, json_like
+from ottla.console_worker.messages.payloads import Payload, RegisteredFormat, json_like, protobuf_payload
 from ottla.errors import OttlaError
 from ottla.payloads.errors import PayloadError
+from ottla.payloads.protobuf_json import MessageTypes
 from ottla.payloads.schemas import ProtobufSchema, Schema, read_message_indexes
 from ottla.payloads.targets import Target
 
@@ -56,6 +54,10 @@ class RegistryFormats:
         if len(self.known) >= FORMATS_MAX:
             del self.known[next(iter(self.known))]
         self.known[schema_id] = registered
+
+    def has_format(self, schema_id: int) -> bool:
+        """Return whether the registry has delivered this schema."""
+        return schema_id in self.known and schema_id not in self._failed
 
     async def _look_up(self, schema_id: int) -> RegisteredFormat:
         if not self._url:
@@ -104,14 +106,10 @@ class _SchemaFormat(Target):
 class _ProtobufFormat:
     def __init__(self, files: Sequence[FileDescriptorProto]) -> None:
         """Load a schema, whose file comes last, after those that it imports. Raises PayloadError."""
-        self._pool = descriptor_pool.DescriptorPool()
+        for file in files:
+            repair_descriptor(file)
+        self._types = MessageTypes(files)
         self._file = files[-1]
-        try:
-            for file in files:
-                repair_descriptor(file)
-                self._pool.AddSerializedFile(file.SerializeToString())
-        except TypeError as error:
-            raise PayloadError(f"its protobuf schema is invalid: {error}") from None
 
     def decode_framed(self, data: bytes) -> Payload:
         indexes, start = read_message_indexes(data)
@@ -120,45 +118,9 @@ class _ProtobufFormat:
             for index in indexes:
                 names.append(messages[index].name)
                 messages = messages[index].nested_type
-            message = self._parse_message(".".join(names), data[start:])
-            content = json_format.MessageToDict(
-                message,
-                always_print_fields_with_no_presence=True,
-                preserving_proto_field_name=True,
-                descriptor_pool=self._pool,
-                unquote_int64_if_possible=True,
-            )
-        except (LookupError, DecodeError, json_format.Error) as error:
+        except LookupError as error:
             raise PayloadError(f"it does not match its protobuf schema: {error}") from None
-        encoded = {base64.b64encode(raw).decode(): raw for raw in self._find_bytes(message) if raw}
-        return Payload("protobuf", _restore_bytes(content, encoded) if encoded else content)
-
-    def _parse_message(self, name: str, data: bytes) -> Message:
-        return message_factory.GetMessageClass(self._pool.FindMessageTypeByName(name)).FromString(data)
-
-    def _find_bytes(self, part: Any) -> Iterator[bytes]:
-        """Yield the values of all fields of the type bytes."""
-        if isinstance(part, bytes):
-            yield part
-        elif isinstance(part, Message):
-            fields = {field.full_name: value for field, value in part.ListFields()}
-            if type_url := fields.get("google.protobuf.Any.type_url"):
-                packed = fields.get("google.protobuf.Any.value", b"")
-                yield from self._find_bytes(self._parse_message(type_url.rpartition("/")[2], packed))
-            else:
-                yield from self._find_bytes(fields)
-        elif not isinstance(part, str | int | float):
-            for item in part.values() if isinstance(part, Mapping) else part:
-                yield from self._find_bytes(item)
-
-
-def _restore_bytes(content: Any, encoded: Mapping[str, bytes]) -> Any:
-    """Undo the base64 of protobuf's JSON. Masking hides bytes, but cannot find a secret in their base64."""
-    if isinstance(content, dict):
-        return {name: _restore_bytes(value, encoded) for name, value in content.items()}
-    if isinstance(content, list):
-        return [_restore_bytes(item, encoded) for item in content]
-    return encoded.get(content, content) if isinstance(content, str) else content
+        return protobuf_payload(self._types.find_message(".".join(names)), data[start:])
 
 
 def repair_descriptor(file: FileDescriptorProto) -> None:

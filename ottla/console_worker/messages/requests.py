@@ -110,11 +110,15 @@ class MessageViewRequest(MessageAddress, frozen=True):
 
 
 class NewMessage(msgspec.Struct, frozen=True):
-    """A record to produce. value null: a tombstone. value_format: json is only checked; msgpack is written as JSON."""
+    """A record to produce. value null: a tombstone.
+
+    value_format: msgpack and protobuf are written as JSON. json means protobuf in a topic with
+    `console.protobuf.message`, and is otherwise only checked.
+    """
 
     topic: TopicName
     value: str | None
-    value_format: Literal["text", "json", "msgpack", "hex"] = "text"
+    value_format: Literal["text", "json", "protobuf", "msgpack", "hex"] = "text"
     key: str | None = None
     headers: Annotated[list[tuple[str, str]], Meta(max_length=100)] = []
     partition: PartitionNumber | None = None

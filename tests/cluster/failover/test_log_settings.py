@@ -19,8 +19,12 @@ from ottla.retries import topic_names
 from ottla.storage.log_config import INT64_MAX, LogConfig
 from tests.kraft.metadata.lab import Lab
 
-# These settings affect the controller and the leader's state, not the log.
-NOT_OF_THE_LOG = {"min.insync.replicas", "unclean.leader.election.enable"} | THROTTLED_REPLICAS_KEYS
+# These settings affect the controller, the leader's state and the console, not the log.
+NOT_OF_THE_LOG = {
+    "console.protobuf.message",
+    "min.insync.replicas",
+    "unclean.leader.election.enable",
+} | THROTTLED_REPLICAS_KEYS
 OTHER: dict[str, str] = {
     "cleanup.policy": "delete,compact",
     "compression.type": "zstd",

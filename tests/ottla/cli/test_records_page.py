@@ -89,3 +89,11 @@ def test_a_blocking_table_can_be_watched(ottla_cluster):
         assert next(changes) == (b"12A", b"anna")
         table.update(b"12A", lambda _: None)
         assert next(changes) == (b"12A", None)
+
+
+def test_the_section_on_protobuf(ottla_cluster, shell):
+    section = PAGE.partition("## Protobuf")[2]
+    Path("shop.proto").write_text(re.findall(r"```proto\n(.*?)```", section, re.DOTALL)[0], "utf-8")
+    output = shell("".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)))
+    assert '{"customer":"anna","total_cents":250}\n' in output
+    assert [record[2] for record in records_of(ottla_cluster.grpc, "shop-orders")] == [b"\x0a\x04anna\x10\xfa\x01"]

@@ -5,7 +5,7 @@ import { FormDialog, toast } from "../ui/dialog.js";
 import { path, withQuery } from "../ui/location.js";
 import { html, useState } from "../ui/preact.js";
 
-const VALUE_FORMATS = [["json", "JSON"], ["text", "Text"], ["msgpack", "MessagePack, written as JSON"], ["hex", "Bytes in hex"], ["null", "No value (tombstone)"]];
+const VALUE_FORMATS = [["json", "JSON"], ["text", "Text"], ["protobuf", "Protobuf, written as JSON"], ["msgpack", "MessagePack, written as JSON"], ["hex", "Bytes in hex"], ["null", "No value (tombstone)"]];
 const isWhole = (payload, formats) => formats.includes(payload.format) && !payload.is_cut && !payload.note;
 const isOneLine = (payload, formats) => isWhole(payload, formats) && !/[\r\n]/.test(payload.text);
 
@@ -14,7 +14,7 @@ export function isEditable({ key, value, headers, header_count, is_masked }) {
   return (
     !is_masked &&
     isOneLine(key, ["text", "null"]) &&
-    isWhole(value, ["json", "text", "hex", "null"]) &&
+    isWhole(value, ["json", "protobuf", "text", "hex", "null"]) &&
     headers.length === header_count &&
     headers.every((each) => isOneLine(each.value, ["text"]) && !/[=\r\n]/.test(each.name))
   );
@@ -50,7 +50,8 @@ export function ProduceDialog({ topic, original, onSent, onClose }) {
         ${VALUE_FORMATS.map(([value, label]) => html`<option value=${value}>${label}</option>`)}
       <//>
     </div>
-    <${Field} as="textarea" name="value" label="Value" rows="10" disabled=${format === "null"} defaultValue=${original?.value.text} />
+    <${Field} as="textarea" name="value" label="Value" rows="10" disabled=${format === "null"} defaultValue=${original?.value.text}
+      hint=${format === "json" ? "In a topic with console.protobuf.message, JSON is stored as Protobuf." : undefined} />
     <${Field} as="textarea" name="headers" label="Headers" rows="2" hint="One per line, as name=value."
       defaultValue=${original?.headers.map((each) => `${each.name}=${each.value.text}`).join("\n")} />
   <//>`;

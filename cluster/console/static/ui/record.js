@@ -56,10 +56,10 @@ function formatted({ format, text }) {
   return parts.map(([part, name]) => (name ? html`<span class=${name}>${visible(part)}</span>` : visible(part)));
 }
 
-function absence({ format, size_bytes }) {
+function absence({ format, size_bytes, text }) {
   if (format === "null") return "null";
   if (format === "hidden") return "hidden by a masking rule";
-  return size_bytes === 0 ? "empty" : "";
+  return size_bytes === 0 && !text ? "empty" : "";
 }
 
 /** A key or a value in one line, for a table. */

@@ -45,7 +45,7 @@ function Edit({ address, detail: { row, record }, onSaved, onClose }) {
   const [text, setText] = useState(record.value.text);
   const hint = useMemo(() => {
     try {
-      if (record.value.format === "json") JSON.parse(text);
+      if (["json", "protobuf"].includes(record.value.format)) JSON.parse(text);
       return "The handler gets this value when the dead letter is redriven. The key and the headers are unchanged.";
     } catch (error) {
       return `The old value was JSON, and this one is not: ${error.message}`;
