@@ -11,7 +11,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from functools import cache, partial
@@ -29,25 +28,23 @@ from benchmarks.workloads import PARTITIONS, REPLICAS, create_topic
 OTTLA, KAFKA = "Ottla", "Apache Kafka"
 PEERS = {"etcd": ("etcd", "etcd", etcd_cluster), "NATS JetStream": ("nats-server", "nats", nats_cluster)}
 """The program, the API in benchmarks/callers, and the cluster of each system that is compared with gRPC."""
-OVERLOAD_RATE = 4000
 
 
 class Load(NamedTuple):
-    """A row of the table. The fields from `api` to `rate` are options of benchmarks/callers/main.go."""
+    """A row of the table. The fields from `api` to `records` are options of benchmarks/callers/main.go."""
 
     title: str
     api: str
     callers: int
     connections: int = 3
     records: int = 1
-    rate: int = 0
     partitions: int = PARTITIONS
     peers: Sequence[str] = ()
 
     @property
     def options(self) -> dict[str, object]:
         """The options for benchmarks/callers."""
-        return {name: getattr(self, name) for name in ("api", "callers", "connections", "records", "rate")}
+        return {name: getattr(self, name) for name in ("api", "callers", "connections", "records")}
 
 
 LOADS = {
@@ -62,7 +59,6 @@ LOADS = {
     "pipeline": Load("one stream, 512 requests in flight", "pipeline", 512, connections=1),
     "bulk": Load("one stream, 16 requests of 100 records in flight", "pipeline", 16, connections=1, records=100),
     "batching": Load("batching publisher in Go, 512 callers", "batching", 512, connections=1, peers=[*PEERS]),
-    "overload": Load(f"`Publish`, {OVERLOAD_RATE:,} calls/s offered", "publish", 30, 30, rate=OVERLOAD_RATE),
     **{
         f"kafka-{count}": Load(
             f"32 Kafka producers, 512 callers, {count:,} partitions", "kafka", 512, 32, partitions=count, peers=[KAFKA]
@@ -82,14 +78,13 @@ class Target(NamedTuple):
 
 
 class Measurement(NamedTuple):
-    """One run of a load. Only accepted calls count, except in `statuses`. peak_mb: of the largest node."""
+    """One run of a load. peak_mb: of the largest node."""
 
     records_per_s: float
     p50_ms: float
     p99_ms: float
     cpu_us: float
     peak_mb: float
-    statuses: dict[str, int]
 
 
 System = Callable[[Load, Path], AbstractContextManager[Target]]
@@ -134,7 +129,6 @@ def run_callers(program: Path, target: Target, seconds: float) -> Measurement:
         p99_ms=report["p99_ms"],
         cpu_us=used_s / report["records"] * 1e6,
         peak_mb=max(map(peak_resident_mb, target.pids)),
-        statuses=report["statuses"],
     )
 
 
@@ -199,12 +193,11 @@ def measure(
 
 
 def markdown(results: Results) -> str:
-    """Return a table of medians, with ranges for the rates and their ratios, and a table of the overload's statuses."""
+    """Return a table of medians, with ranges for the rates and their ratios."""
     lines = [
         "| load | system | records/s | Ottla's rate / this | p50 ms | p99 ms | CPU µs per record | peak MB of a node |",
         "| --- " * 8 + "|",
     ]
-    statuses = []
     for name, systems in results.items():
         for system, runs in systems.items():
             pairs = () if system == OTTLA else zip(systems[OTTLA], runs, strict=True)
@@ -219,11 +212,6 @@ def markdown(results: Results) -> str:
                 rounded(max(run.peak_mb for run in runs)),
             ]
             lines.append(f"| {' | '.join(cells)} |")
-            if LOADS[name].rate:
-                calls = sum((Counter(run.statuses) for run in runs), Counter[str]())
-                statuses += [f"| {system} | {status} | {count:,} |" for status, count in calls.most_common()]
-    if statuses:
-        lines += ["", "| overload of | status | calls |", "| --- " * 3 + "|", *statuses]
     return "\n".join(lines)
 
 

@@ -29,11 +29,11 @@ var (
 	connections = flag.Int("connections", 3, "clients that the callers share; each starts at the next node")
 	records     = flag.Int("records", 1, "in each of Ottla's gRPC requests")
 	rate        = flag.Int("rate", 0, "calls to start per second, without waiting for responses")
+	deadline    = flag.Duration("deadline", 2*time.Second, "of each call, with -rate")
 	seconds     = flag.Float64("seconds", 2, "for how long calls are started")
 )
 
 const warmUp = 300 * time.Millisecond
-const overloadDeadline = 2 * time.Second // as in the examples
 
 var value = make([]byte, 1024)
 
@@ -44,6 +44,9 @@ type results struct {
 	sync.Mutex
 	latencies []time.Duration
 	statuses  map[string]int
+	began     time.Time
+	perSecond []int         // the accepted calls that have ended in each second
+	starting  time.Duration // longer than planned if this program cannot start its calls fast enough
 }
 
 func (r *results) call(send caller, number int, deadline time.Duration) error {
@@ -57,6 +60,9 @@ func (r *results) call(send caller, number int, deadline time.Duration) error {
 	r.statuses[statusName(err)]++
 	if err == nil {
 		r.latencies = append(r.latencies, latency)
+		second := int(time.Since(r.began).Seconds())
+		r.perSecond = append(r.perSecond, make([]int, second+1-len(r.perSecond))...)
+		r.perSecond[second]++
 	}
 	return err
 }
@@ -72,7 +78,7 @@ func statusName(err error) string {
 
 // closedLoop ends the program at the first error, because a cluster must carry this load.
 func closedLoop(senders []caller, duration time.Duration) *results {
-	measured, began := &results{statuses: map[string]int{}}, time.Now()
+	measured, began := &results{statuses: map[string]int{}, began: time.Now()}, time.Now()
 	var running sync.WaitGroup
 	for first, send := range senders {
 		running.Go(func() {
@@ -87,12 +93,13 @@ func closedLoop(senders []caller, duration time.Duration) *results {
 
 // openLoop only counts errors, and repeats no call.
 func openLoop(senders []caller, duration time.Duration) *results {
-	measured, began := &results{statuses: map[string]int{}}, time.Now()
+	measured, began := &results{statuses: map[string]int{}, began: time.Now()}, time.Now()
 	var running sync.WaitGroup
 	for number := range int(duration.Seconds() * float64(*rate)) {
 		time.Sleep(time.Until(began.Add(time.Duration(number) * time.Second / time.Duration(*rate))))
-		running.Go(func() { measured.call(senders[number%len(senders)], number, overloadDeadline) })
+		running.Go(func() { measured.call(senders[number%len(senders)], number, *deadline) })
 	}
+	measured.starting = time.Since(began)
 	running.Wait()
 	return measured
 }
@@ -142,10 +149,12 @@ func main() {
 	}
 	slices.Sort(measured.latencies)
 	check(json.NewEncoder(os.Stdout).Encode(map[string]any{
-		"records":   accepted * *records,
-		"elapsed_s": elapsed.Seconds(),
-		"p50_ms":    measured.latencies[accepted/2].Seconds() * 1000,
-		"p99_ms":    measured.latencies[accepted*99/100].Seconds() * 1000,
-		"statuses":  measured.statuses,
+		"records":    accepted * *records,
+		"elapsed_s":  elapsed.Seconds(),
+		"p50_ms":     measured.latencies[accepted/2].Seconds() * 1000,
+		"p99_ms":     measured.latencies[accepted*99/100].Seconds() * 1000,
+		"statuses":   measured.statuses,
+		"per_second": measured.perSecond,
+		"starting_s": measured.starting.Seconds(),
 	}))
 }

@@ -19,8 +19,14 @@ def test_each_api_of_the_benchmark_runs(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "benchmarks.publish", *loads, "--runs=1", "--seconds=0.5", f"--json={file}"]
     table = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
     rows = [row for row in json.loads(file.read_text("utf-8")) if row["system"] == "Ottla"]
-    assert {row["load"]: [*row["statuses"]] for row in rows} == {load: ["OK"] for load in loads}
+    assert {row["load"] for row in rows if row["records_per_s"]} == loads
     assert table.count("| Ottla |") == len(loads)
+
+
+def test_the_benchmark_of_overload_runs() -> None:
+    command = [sys.executable, "-m", "benchmarks.overload", "5", "--seconds=2"]
+    table = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
+    assert table.splitlines()[-1].startswith("| 5 |")
 
 
 def test_each_load_of_readers_runs() -> None:
