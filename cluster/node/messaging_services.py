@@ -6,6 +6,7 @@ from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.messaging.conditional.conditional_leader import ConditionalLeader
 from ottla.cluster.messaging.conditional.conditional_service import ConditionalPublishService
+from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
@@ -58,6 +59,7 @@ class MessagingServices:
             clock=EarliestClock(broker.clock),
             rng=broker.environment.rng,
             join_limiter=JoinLimiter(),
+            commit_rounds=CommitRounds(),
             service_epoch=ServiceEpoch(admin),
             timetable=CoarseTimers(),
             limited_log=RateLimitedLogger(get_logger("consumers"), LASTING_S),

@@ -39,14 +39,14 @@ async def shielded(future: asyncio.Future[T]) -> T:
     return future.result()
 
 
-async def run_until_first_ends(*work: Coroutine[Any, Any, object]) -> None:
-    """Run all coroutines at once until one returns or fails; then cancel the others and wait for them.
+async def run_until_first_ends(*work: Coroutine[Any, Any, object] | asyncio.Future[None]) -> None:
+    """Run all at once until one returns or fails; then cancel the others and wait for them.
 
     Raises the error of the coroutine that failed first, and nothing if one has returned.
     """
     loop = asyncio.get_running_loop()
     # Not a TaskGroup, for the reason in this module's docstring. The `finally` block cancels and awaits every task.
-    tasks = [loop.create_task(coroutine) for coroutine in work]
+    tasks = [each if isinstance(each, asyncio.Future) else loop.create_task(each) for each in work]
     try:
         await wait_for_futures(tasks, until_first=True)
         ended = [task for task in tasks if task.done() and not task.cancelled()]

@@ -29,6 +29,7 @@ from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.ports import OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.retries.retry_log import RetryLog
+from ottla.retries.wakeups import Wakeups
 
 CLEAN_MIN = 10_000
 """The number of obsolete records in a retry log that makes cleaning it worthwhile."""
@@ -99,7 +100,7 @@ class ActionWriter:
         dead_letters: DeadLetterTopic,
         positions: OffsetCommits,
         limited_log: RecordLogLines,
-        changed: asyncio.Event,
+        changed: Wakeups,
     ) -> None:
         """The writer sets `changed` when the engine may have a new call for a handler."""
         self._source, self._topic_id, self._engine, self._buffered, self._health = partition
@@ -119,10 +120,10 @@ class ActionWriter:
         self._redrives = 0
         self._ended = False
 
-    async def run(self) -> None:
-        """Write to and watch the retry log until cancelled. Raises FencedError and append errors."""
+    async def run(self, failed: "asyncio.Future[None]") -> None:
+        """Write to and watch the retry log until cancelled. Raises FencedError, append errors and that of `failed`."""
         try:
-            await run_until_first_ends(self._write(), self._watch())
+            await run_until_first_ends(self._write(), self._watch(), failed)
         finally:
             self._ended = True
             self._settled.set()

@@ -23,8 +23,9 @@ Events never await, so each of them must wake the writer if the engine has new a
 
 import asyncio
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from ottla.common.commands import command_line
@@ -51,6 +52,7 @@ from ottla.retries.ports import DueClock, FencedError, Logs, OffsetCommits, Reco
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.retries.record_lookup import CacheBudget, RecordLookup
 from ottla.retries.retry_log import RetryLog
+from ottla.retries.wakeups import Wakeups
 
 log = logging.getLogger("ottla")
 
@@ -122,9 +124,9 @@ class Dispatcher:
         self.buffered = BufferedRecords()
         self.has_memory = True
         """Whether the caller has memory for more records."""
-        self._woken_ms = self._awaited_ms = self._hot_key_check_ms = 0
+        self._awaited_ms = self._hot_key_check_ms = 0
         self._longest_reason = 0
-        self._changed = asyncio.Event()
+        self._changed = Wakeups(clock)
         self._writer: ActionWriter
         self._calls: PartitionCalls | None = None
 
@@ -207,7 +209,7 @@ class Dispatcher:
         self._engine.skip_to(offset)
 
     def begin_call(self) -> HandlerCall | None:
-        """Return the next call of a handler; None if every record has to wait: see `wait`."""
+        """Return the next call of a handler; None if every record has to wait: see `run`."""
         run = self._engine.begin_call(self._clock.now_ms())
         while run is not None and run.attempt > 1 and self.end_if_done(run.offset):
             run = self._engine.begin_call(self._clock.now_ms())
@@ -230,16 +232,14 @@ class Dispatcher:
         self.buffered.release(offsets)
         self._signal_change()
 
-    async def wait(self) -> None:
-        """Wait until `begin_call` may have a new call."""
-        due_ms = self._awaited_ms = self._engine.next_due_ms
-        # While all handlers are busy, or after the last call, nobody calls `begin_call`. So return once for each due
+    def _wake(self, wake: Callable[[], None]) -> None:
+        now_ms = self._clock.now_ms()
+        self._engine.advance_to(now_ms)
+        wake()
+        # While all handlers are busy, or after the last call, nobody calls `begin_call`. So wake once for each due
         # time.
-        woken_ms = min(self._woken_ms, self._clock.now_ms())
-        await self._clock.wait(self._changed, due_ms if due_ms > woken_ms else NEVER_MS)
-        self._changed.clear()
-        self._woken_ms = self._clock.now_ms()
-        self._engine.advance_to(self._woken_ms)
+        due_ms = self._awaited_ms = self._engine.next_due_ms
+        self._changed.set_at(due_ms if due_ms > now_ms else NEVER_MS)
 
     def buffered_record(self, offset: int) -> Record | None:
         """Return a record that is to be handled, or None if it must be read with `fetch`."""
@@ -260,7 +260,7 @@ class Dispatcher:
         if self._engine.has_actions:
             self._writer.wake()
         if self._engine.next_due_ms < self._awaited_ms:
-            # The key's next record is due at a time that `wait` does not know.
+            # The key's next record is due at a time that `_wake` does not know.
             self._changed.set()
 
     def on_late_success(self, offset: int, attempt: int) -> bool:
@@ -466,13 +466,17 @@ class Dispatcher:
         """The offset and metadata to commit."""
         return self._engine.position()
 
-    async def run(self) -> None:
-        """Write to and watch the retry log until cancelled. Raises FencedError and append errors; the partition must
-        then be claimed again.
+    async def run(self, wake: Callable[[], None], failed: "asyncio.Future[None]") -> None:
+        """Write to and watch the retry log, and call `wake` whenever `begin_call` may have a new call.
+
+        It runs until cancelled. Raises the error of `failed`, FencedError and append errors; the partition must then be
+        claimed again.
         """
+        self._changed.start(partial(self._wake, wake), failed)
         try:
-            await self._writer.run()
+            await self._writer.run(failed)
         finally:
+            self._changed.stop()
             self.limited_log.report_omitted(is_last=True)
             if self._calls is not None:
                 self._calls.leave()

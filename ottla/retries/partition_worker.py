@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
-from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
+from ottla.common.concurrency import cancelled_by_us
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries import topic_names
@@ -260,7 +260,7 @@ class PartitionWorker:
         self.dispatcher, self._executor, self._former = dispatcher, executor, None
         max_wait_s = self._drain_s
         try:
-            await run_until_first_ends(dispatcher.run(), self._wake(dispatcher, executor), _raise(executor))
+            await dispatcher.run(executor.wake, executor.failed)
         except asyncio.CancelledError:
             if cancelled_by_us():
                 # A caller that wants the handlers to finish has called `leave` before.
@@ -300,17 +300,7 @@ class PartitionWorker:
         await self._owner.create_retry_log()
         return await self._logs.topic_id(name)
 
-    async def _wake(self, dispatcher: Dispatcher, executor: Executor) -> None:
-        executor.wake()
-        while True:
-            await dispatcher.wait()
-            executor.wake()
-
 
 def _is_transient(error: BaseException) -> bool:
     """Return whether the work may succeed later. Missing rights for one partition must not end the work on others."""
     return isinstance(error, OttlaError) or is_outage(error)
-
-
-async def _raise(executor: Executor) -> None:
-    await executor.failed

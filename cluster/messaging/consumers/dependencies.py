@@ -9,6 +9,7 @@ from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
+from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
 from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
@@ -38,6 +39,7 @@ class ConsumerDependencies(NamedTuple):
     clock: Clock
     rng: random.Random
     join_limiter: JoinLimiter
+    commit_rounds: CommitRounds
     service_epoch: ServiceEpoch
     timetable: CoarseTimers
     limited_log: RateLimitedLogger

@@ -40,7 +40,7 @@ class HostedConsumer:
         self.caller = caller
         self.group = options.subscription.group
         self._max_wait_s = 0.0
-        self._leaving = asyncio.Event()
+        self._leaving: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.state = ConsumerState()
         self.changed = asyncio.Event()
         name = f"{node.rng.getrandbits(48):x}"
@@ -75,15 +75,12 @@ class HostedConsumer:
         async with asyncio.TaskGroup() as tasks:
             self.partitions.open(tasks)
             heartbeats = tasks.create_task(self._member.run_heartbeats(self.partitions, self.state.fail))
-            committing = tasks.create_task(
-                self.commits.run_offset_commits(self.partitions.workers, clients_wait=self._options.is_pulled)
-            )
-            leaving = tasks.create_task(self._leaving.wait())
+            rounds = None if self._options.is_pulled else self._node.commit_rounds
+            committing = tasks.create_task(self.commits.run_offset_commits(self.partitions.workers, rounds))
             try:
-                await wait_for_futures((heartbeats, leaving), until_first=True)
+                await wait_for_futures((heartbeats, self._leaving), until_first=True)
                 await self._leave_group(heartbeats)
             finally:
-                leaving.cancel()
                 committing.cancel()
                 self.partitions.cancel_workers()
 
@@ -123,7 +120,8 @@ class HostedConsumer:
         self.records.return_held_record()
         self.changed.set()
         self._max_wait_s = 0 if self.hands_over_leases else max_wait_s
-        self._leaving.set()
+        if not self._leaving.done():
+            self._leaving.set_result(None)
 
     def abandon(self) -> None:
         """Leave the group because the client has disconnected.

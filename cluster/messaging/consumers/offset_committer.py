@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 from uuid import UUID
 
+from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
 from ottla.cluster.messaging.consumers.group_coordinator_client import (
     GroupCoordinatorClient,
     MemberRef,
@@ -107,15 +108,17 @@ class OffsetCommitter:
         if code:
             raise OffsetCommitRefusedError(f"the coordinator refused the commit: {ErrorCode(code).name}")
 
-    async def run_offset_commits(self, workers: Collection[PartitionWorker], *, clients_wait: bool = False) -> None:
+    async def run_offset_commits(self, workers: Collection[PartitionWorker], rounds: CommitRounds | None) -> None:
         """Commit changed positions until cancelled. The changes during one commit share the next one.
 
-        `workers` must be a view that follows the assignment. With `clients_wait`, each acknowledgement is a call that
-        waits for its commit, so the pause between commits is shorter.
+        `workers` must be a view that follows the assignment. Pull has no `rounds`: each of its acknowledgements is
+        a call that waits for its commit, so the pause between commits is shorter, too.
         """
         loop = asyncio.get_running_loop()
         while True:
             await self._changed.wait()
+            if rounds is not None and (any(self._uncommitted.values()) or any(each.position() for each in workers)):
+                await rounds.next_round()
             self._changed.clear()
             began_s = loop.time()
             try:
@@ -126,7 +129,7 @@ class OffsetCommitter:
             else:
                 self._consumer_changed.set()
             factor = PAUSE_FACTOR
-            if clients_wait:
+            if rounds is None:
                 # A client that acknowledges alone never waits. Many share a commit better after a short pause.
                 factor = 1 if any(self._uncommitted.values()) else 0
             await asyncio.sleep(min(factor * (loop.time() - began_s), PAUSE_MAX_S))

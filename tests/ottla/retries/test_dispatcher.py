@@ -1,20 +1,38 @@
 """When a dispatcher wakes its executor."""
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
-from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
+import pytest
+
+from ottla.retries.core.key_scheduler import HandlerLimits
 from ottla.retries.core.policy import Retry
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher, DispatchSettings
+from ottla.testing.memory_cluster import ManualClock
 
 
-def test_a_due_time_wakes_the_executor_once_although_it_begins_no_call() -> None:
-    clock = Mock(now_ms=lambda: 1000, wait=AsyncMock())
+@pytest.mark.virtual_time
+async def test_changes_and_due_times_wake_the_executor_once_although_it_begins_no_call() -> None:
+    clock, wake, failed = ManualClock(), Mock(), asyncio.get_running_loop().create_future()
     settings = DispatchSettings(Retry(), HandlerLimits())
     dispatcher = Dispatcher(SourcePartition("g", "t", 0), settings, Mock(), Mock(), Mock(), clock)
     # As at the end of a pause in an outage: the time stays due until a call begins.
-    dispatcher._engine = Mock(next_due_ms=1000)
-    for _ in range(2):
-        asyncio.run(dispatcher.wait())
-    assert [call.args[1] for call in clock.wait.call_args_list] == [1000, NEVER_MS]
+    dispatcher._engine, dispatcher._writer = Mock(next_due_ms=clock.now_ms() + 1000), Mock(run=lambda end: end)
+    running = asyncio.create_task(dispatcher.run(wake, failed))
+
+    async def wake_ups() -> int:
+        wake.reset_mock()
+        await asyncio.sleep(1)
+        return wake.call_count
+
+    assert await wake_ups() == 1
+    clock.advance_to(clock.next_due_ms)
+    assert (await wake_ups(), await wake_ups()) == (1, 0)
+    dispatcher._signal_change()
+    dispatcher._signal_change()
+    assert await wake_ups() == 1
+    wake.side_effect = KeyError("a bug")
+    dispatcher._signal_change()
+    with pytest.raises(KeyError):
+        await running

@@ -12,6 +12,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging import consume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.messaging.consumers.batch_read import BatchRead
+from ottla.cluster.messaging.consumers.commit_rounds import ROUND_S
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
 from ottla.cluster.peers.network import PeerGoneError
@@ -52,10 +53,10 @@ class Client:
         await self._pulls.acknowledge(ANYBODY, pb.AcknowledgeRequest(group=GROUP, **fields), None)
 
     @asynccontextmanager
-    async def stream(self, **options: Any) -> AsyncIterator[Line]:
+    async def stream(self, group: str = GROUP, **options: Any) -> AsyncIterator[Line]:
         broker = self.cluster.brokers()[0]
         line: Any = Line(self.cluster.stream("client"), Journal())
-        line.say(pb.ConsumeRequest(subscribe=pb.Subscription(group=GROUP, topics=[TOPIC], text=True, **options)))
+        line.say(pb.ConsumeRequest(subscribe=pb.Subscription(group=group, topics=[TOPIC], text=True, **options)))
         listener = consume.GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters())
         async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.serve(ANYBODY, line))
@@ -191,3 +192,54 @@ async def test_a_pull_fails_if_a_partition_cannot_be_read(
         with pytest.raises(PeerGoneError, match=f"not all partitions of group {GROUP} could be read"):
             await client.pull(timeout_s=timeout_s)
         assert expected_s <= now_s() - began_s < expected_s + 0.6
+
+
+async def test_a_stream_on_one_partition_holds_nine_tasks() -> None:
+    async with client_with_backlog(1) as client:
+        async with client.stream():
+            await asyncio.sleep(5)
+            with_stream = asyncio.all_tasks()
+        await asyncio.sleep(5)
+        ended = [task.get_coro().__qualname__ for task in with_stream if task.done()]
+        assert len([name for name in ended if not name.startswith("BrokerLease")]) <= 9, ended
+
+
+async def test_the_busy_streams_of_a_node_share_their_commits_and_acked_means_committed() -> None:
+    loop, waits_s, writes = asyncio.get_running_loop(), [], set()
+
+    async def work(group: str) -> None:
+        acked_s = {}
+        async with client.stream(group) as line:
+            while True:
+                response = await line.hear()
+                if response.records:
+                    line.say(pb.ConsumeRequest(ack=[record.ack_id for record in response.records]))
+                acked_s |= {record.ack_id: (loop.time(), record.record.offset) for record in response.records}
+                for sent_s, offset in map(acked_s.pop, response.acked):
+                    waits_s.append(loop.time() - sent_s)
+                    assert committed[group] > offset
+
+    async def commit(caller, member, positions, *rest):
+        writes.add(loop.time())
+        codes = await real_commit(caller, member, positions, *rest)
+        committed[member.group] = positions[0].offset
+        return codes
+
+    async with client_with_backlog(0) as client, asyncio.TaskGroup() as tasks:
+        groups, committed = client.cluster.brokers()[0].messaging.deliveries._dependencies.groups, {}
+        client.cluster.network.delay_s = 0.0002, 0.0004
+        for node in client.cluster.nodes:
+            node.disk.sync_seconds = 0.001, 0.001
+        real_commit, groups.commit = groups.commit, commit
+        workers = [tasks.create_task(work(f"group-{number}")) for number in range(4)]
+        await asyncio.sleep(5)
+        writes.clear()
+        began_s = loop.time()
+        for _ in range(100):
+            await client.publish(1)
+        await asyncio.sleep(0.5)
+        for worker in workers:
+            worker.cancel()
+    assert len(waits_s) == 400
+    assert len(writes) <= (max(writes) - began_s) / ROUND_S + 2
+    assert max(waits_s) < ROUND_S + 0.03

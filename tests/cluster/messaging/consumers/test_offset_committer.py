@@ -9,6 +9,7 @@ from uuid import UUID
 
 import pytest
 
+from ottla.cluster.messaging.consumers.commit_rounds import FULL_ROUND_COMMITS, ROUND_S, CommitRounds
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.errors import ErrorCode
 from ottla.simulator.loop import simulate
@@ -39,7 +40,7 @@ async def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed(cod
     committer.add_ack(worker.dispatcher, "ack")
     committer.schedule_commit()
     changed.clear()
-    running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker]))
+    running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker], CommitRounds()))
     await asyncio.sleep(10)
     assert changed.is_set()
     running.cancel()
@@ -57,7 +58,7 @@ async def test_an_acknowledgement_that_arrives_during_a_commit_waits_for_the_nex
     committer.topic_ids["t"] = UUID(int=1)
     committer.add_ack(worker.dispatcher, "early")
     committer.schedule_commit()
-    running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker]))
+    running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker], CommitRounds()))
     await asyncio.sleep(10)
     running.cancel()
     assert committer.take_outcomes() == (["early"], [])
@@ -77,7 +78,9 @@ def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
         committer = OffsetCommitter(groups, ANYBODY, "g", member, asyncio.Event())
         committer.topic_ids["t"] = UUID(int=1)
         committer.schedule_commit()
-        running = asyncio.get_running_loop().create_task(committer.run_offset_commits([finished_worker()]))
+        running = asyncio.get_running_loop().create_task(
+            committer.run_offset_commits([finished_worker()], CommitRounds())
+        )
         await asyncio.sleep(1)
         await committer.commit_now("t", 0, (2, ""))
         await asyncio.sleep(10)
@@ -88,7 +91,7 @@ def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
 
 
 @pytest.mark.parametrize(
-    ("clients_wait", "is_alone", "expected"), [(False, False, 15), (True, False, 30), (True, True, 60)]
+    ("clients_wait", "is_alone", "expected"), [(False, False, 12), (True, False, 30), (True, True, 60)]
 )
 async def test_commits_follow_each_other_sooner_if_clients_wait(
     clients_wait: bool, is_alone: bool, expected: int
@@ -108,5 +111,18 @@ async def test_commits_follow_each_other_sooner_if_clients_wait(
     committer.schedule_commit()
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.595):
-            await committer.run_offset_commits([worker], clients_wait=clients_wait)
+            await committer.run_offset_commits([worker], None if clients_wait else CommitRounds())
     assert groups.commit.call_count == expected
+
+
+async def test_a_lone_commit_does_not_wait_and_the_next_ones_leave_together() -> None:
+    loop, rounds = asyncio.get_running_loop(), CommitRounds()
+    began_s = loop.time()
+
+    async def sent_after(wait_s):
+        await asyncio.sleep(wait_s)
+        await rounds.next_round()
+        return loop.time() - began_s
+
+    times_s = await asyncio.gather(*map(sent_after, (0, 0.001, 0.049, 0.06, 1, *[1.001] * FULL_ROUND_COMMITS)))
+    assert times_s == pytest.approx([0, ROUND_S, ROUND_S, 2 * ROUND_S, 1, *[1.001] * FULL_ROUND_COMMITS])
