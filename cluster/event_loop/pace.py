@@ -6,23 +6,22 @@ that round anyway. There are two exceptions:
 
 - *Between distant nodes*, the answer takes much longer than a sync, and each stage would add half a round trip. So a
   stage waits for about one sync, and several of its rounds are on their way at a time.
-- *A node that is short of CPU* pauses between rounds, because a round costs several times as much as a record. The
-  shortage shows in timers that are late. So there is no pause in virtual time, or on a host with time to spare.
+- *A node that is short of CPU* pauses between rounds, because a round costs several times as much as a record.
 """
 
-import asyncio
 import math
 from collections.abc import Callable
+
+from ottla.cluster.event_loop.loop_delay import LoopDelay
 
 MIN_SYNC_S = 0.005
 """Shorter waits would save a distant client little, and cost many more rounds."""
 DISTANT_SYNCS = 1.5
 """Nodes are distant if a round trip takes longer than this many syncs."""
-PROBE_S, PROBE_WEIGHT, STALE_S = 0.01, 0.1, 1.0
-"""While rounds are shared, a timer measures the loop's delay this often. The mean is forgotten after a quiet time."""
-TIMER_SLACK_S = 0.001
-"""The timers of an idle loop are this late, too."""
-PAUSE_PER_DELAY, MAX_PAUSE_S = 4, 0.02
+PAUSE_PER_DELAY, MAX_PAUSE_S = 10, 0.05
+"""A record passes about this many iterations of a loop, so the pause is about as long as a commit."""
+LARGE_ROUND_BYTES = 256 << 10
+"""A round of this size would gain little by growing."""
 
 
 class Pace:
@@ -33,9 +32,8 @@ class Pace:
         self.round_trip_s = 0.0
         """To the most distant peer, without delays that pass. `HealthMonitor` measures it."""
         self._sync_s = sync_s
-        self._delay_s = self._pause_s = 0.0
-        self._probe_due_s = -math.inf
-        self._is_probing = False
+        self._delay = LoopDelay()
+        self._pause_s = 0.0
 
     @property
     def answer_wait_s(self) -> float:
@@ -45,21 +43,9 @@ class Pace:
         wait_s = max(self._sync_s(), MIN_SYNC_S) + self._pause_s
         return wait_s if self.round_trip_s > DISTANT_SYNCS * wait_s else math.inf
 
-    def pause_after(self, batches: int) -> float:
-        """Return how long after a round with this many batches the next one may begin. A lone record causes none."""
-        if batches <= 1:
+    def pause_after(self, batches: int, size: int) -> float:
+        """Return how long after a round the next one may begin. A lone record causes no pause."""
+        if batches <= 1 or size >= LARGE_ROUND_BYTES:
             return 0.0
-        if not self._is_probing:
-            loop = asyncio.get_running_loop()
-            if loop.time() > self._probe_due_s + STALE_S:
-                self._delay_s = self._pause_s = 0.0
-            self._is_probing, self._probe_due_s = True, loop.time() + PROBE_S
-            loop.call_at(self._probe_due_s, self._measure_delay)
+        self._pause_s = min(PAUSE_PER_DELAY * self._delay.measure_s(), MAX_PAUSE_S)
         return self._pause_s
-
-    def _measure_delay(self) -> None:
-        # One stall of the process is no shortage.
-        delay_s = min(asyncio.get_running_loop().time() - self._probe_due_s, MAX_PAUSE_S)
-        self._delay_s += PROBE_WEIGHT * (delay_s - self._delay_s)
-        self._pause_s = min(PAUSE_PER_DELAY * max(self._delay_s - TIMER_SLACK_S, 0.0), MAX_PAUSE_S)
-        self._is_probing = False

@@ -14,10 +14,10 @@ Context = grpc.aio.ServicerContext[Any, Any]
 _CALLER: ContextVar[Caller | None] = ContextVar("ottla_caller", default=None)
 
 
-def client_of(context: Context) -> str:
+def client_of(peer: str) -> str:
     """Return whose share of the node a call uses: its principal's, or without a login its connection's."""
     caller = _CALLER.get()
-    return context.peer() if caller is None or caller.principal == ANONYMOUS else caller.principal
+    return peer if caller is None or caller.principal == ANONYMOUS else caller.principal
 
 
 @lru_cache(1024)

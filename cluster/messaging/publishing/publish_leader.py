@@ -79,6 +79,7 @@ class PublishLeader:
 
     def __init__(self, produce: ProduceService, transactions: TransactionService, pace: Pace) -> None:
         self.pace = pace
+        self._loop = asyncio.get_running_loop()
         self._transactions = transactions
         self._produce = produce
         self._waiting: dict[Partition, list[_Share]] = {}
@@ -93,7 +94,7 @@ class PublishLeader:
     async def handle_rpc(self, sent: PublishBatches) -> CommittedBatches:
         """Append the batches that are not refused, and wait for their commit."""
         received_ns, produce, timeout_s = perf_counter_ns(), self._produce, sent.timeout_ms / 1000
-        deadline_s = asyncio.get_running_loop().time() + timeout_s
+        deadline_s = self._loop.time() + timeout_s
         transaction = None
         if sent.transactional_id is not None:
             transaction = self._transactions.publish_transaction(sent.transactional_id)
@@ -119,7 +120,7 @@ class PublishLeader:
         Also stop at the deadline, because the sender repeats its request soon after it. A slow leader would otherwise
         work on ever more repeats of the same batches, and hold them all in memory.
         """
-        loop, yield_budget = asyncio.get_running_loop(), YieldBudget()
+        loop, yield_budget = self._loop, YieldBudget()
         valid, invalid = await self._produce.validate_each(partition, sent.batches, yield_budget, deadline_s)
         results: list[_Result] = []
         refused: dict[int, Produced] = {}
@@ -159,7 +160,7 @@ class PublishLeader:
             self._begin_round()
         elif self._round_end is None:
             # The other requests of the same frame arrive in this iteration of the loop.
-            self._round_end = asyncio.get_running_loop().call_soon(self._begin_round)
+            self._round_end = self._loop.call_soon(self._begin_round)
 
     @asynccontextmanager
     async def next_round(self) -> AsyncIterator[Callable[[list[Produced]], None]]:
@@ -167,7 +168,7 @@ class PublishLeader:
 
         The time before that call, such as a scan, does not count as the time of a commit.
         """
-        loop = asyncio.get_running_loop()
+        loop = self._loop
         begun = self._round_begun = self._round_begun or asyncio.Event()
         if self._round_end is None:
             self._round_end = loop.call_soon(self._begin_round)
@@ -186,13 +187,13 @@ class PublishLeader:
 
     def _limit_round(self) -> None:
         if self._round_end is None:
-            loop, limit_s = asyncio.get_running_loop(), min(2 * self._commit_s, MAX_ROUND_S, self.pace.answer_wait_s)
+            loop, limit_s = self._loop, min(2 * self._commit_s, MAX_ROUND_S, self.pace.answer_wait_s)
             self._round_end = loop.call_at(max(loop.time() + limit_s, self._next_round_s), self._begin_round)
 
     def _end_round(self, round_number: int) -> None:
         if round_number == self._round and self._round_end is not None:
             self._round_end.cancel()
-            loop = asyncio.get_running_loop()
+            loop = self._loop
             if loop.time() < self._next_round_s:
                 self._round_end = loop.call_at(self._next_round_s, self._begin_round)
             else:
@@ -208,8 +209,8 @@ class PublishLeader:
             self._round_begun = None
         if not self._waiting:
             return
-        now_s = asyncio.get_running_loop().time()
-        self._next_round_s = now_s + self.pace.pause_after(self._waiting_batches)
+        now_s = self._loop.time()
+        self._next_round_s = now_s + self.pace.pause_after(self._waiting_batches, self._waiting_bytes)
         waiting, self._waiting, self._waiting_bytes, self._waiting_batches = self._waiting, {}, 0, 0
         for partition, shares in waiting.items():
             try:
@@ -224,7 +225,7 @@ class PublishLeader:
 
     def _note_commit(self, round_number: int, began_s: float, done: "asyncio.Future[None]") -> None:
         if not done.cancelled() and done.exception() is None:
-            self._commit_s = asyncio.get_running_loop().time() - began_s
+            self._commit_s = self._loop.time() - began_s
         self._end_round(round_number)
 
     def _write(

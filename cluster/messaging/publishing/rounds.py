@@ -353,16 +353,17 @@ class PublishRounds:
     def _begin_round(self) -> None:
         if self._tasks is None:
             return
-        ready, self._ready, now_s, batches = self._ready, {}, self._loop.time(), 0
+        ready, self._ready, now_s, batches, size = self._ready, {}, self._loop.time(), 0, 0
         for queue in ready:
             # An attempt may have failed since the destination became ready.
             attempt = queue.begin_attempt(now_s) if not queue.attempts or queue.may_overlap else None
             if attempt is not None:
                 attempt.task = self._tasks.create_task(self._attempt(queue, attempt))
                 batches += 0 if attempt.is_retry else len(attempt.batches)
+                size += attempt.size
             if (attempt is not None and queue.waiting) or not queue.attempts:
                 self._schedule(queue)
-        self._next_round_s = now_s + self._pace.pause_after(batches)
+        self._next_round_s = now_s + self._pace.pause_after(batches, size)
 
     async def _attempt(self, queue: _Queue, attempt: _Attempt) -> None:
         batches, orders, numbers, is_answered = [], [], dict[object, int](), True

@@ -6,7 +6,8 @@ from unittest.mock import patch
 
 import pytest
 
-from ottla.cluster.event_loop.pace import MAX_PAUSE_S, MIN_SYNC_S, PROBE_S, STALE_S, Pace
+from ottla.cluster.event_loop.loop_delay import PROBE_S, STALE_S
+from ottla.cluster.event_loop.pace import LARGE_ROUND_BYTES, MAX_PAUSE_S, MIN_SYNC_S, Pace
 
 
 async def run_rounds(pace, late_s):
@@ -14,19 +15,20 @@ async def run_rounds(pace, late_s):
     call_at = loop.call_at
     for _ in range(100):
         with patch.object(loop, "call_at", lambda when_s, callback: call_at(when_s + late_s, callback)):
-            pace.pause_after(100)
+            pace.pause_after(100, 1000)
         await asyncio.sleep(2 * PROBE_S + late_s)
 
 
 @pytest.mark.virtual_time
 async def test_only_shared_rounds_on_a_late_loop_cause_a_pause():
     pace = Pace()
-    await run_rounds(pace, late_s=0.001)
-    assert pace.pause_after(100) == 0
+    await run_rounds(pace, late_s=0.0009)
+    assert pace.pause_after(100, 1000) == 0
     await run_rounds(pace, late_s=0.1)
-    assert (pace.pause_after(1), pace.pause_after(2)) == (0, MAX_PAUSE_S)
+    assert (pace.pause_after(1, 1000), pace.pause_after(2, 1000)) == (0, MAX_PAUSE_S)
+    assert pace.pause_after(2, LARGE_ROUND_BYTES) == 0
     await asyncio.sleep(2 * STALE_S)
-    assert pace.pause_after(2) == 0
+    assert pace.pause_after(2, 1000) == 0
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -14,8 +14,10 @@ from google.rpc.error_details_pb2 import RetryInfo
 from google.rpc.status_pb2 import Status
 
 from ottla.cluster.counters import GrpcQueueCounters
+from ottla.cluster.event_loop.loop_delay import LoopDelay
 from ottla.cluster.listeners.grpc.caller import set_caller
 from ottla.cluster.listeners.grpc.limits import call_queue
+from ottla.cluster.listeners.grpc.limits.admission import TimedQueue
 from ottla.cluster.listeners.grpc.server import burst_server
 from ottla.cluster.listeners.grpc.table import Queue, queue_of
 from ottla.cluster.listeners.grpc.transport import burst_server as transport
@@ -166,6 +168,7 @@ async def test_open_streams_waiting_pulls_and_cancelled_calls_do_not_count() -> 
             await until(lambda: node.requests == len(calls))
             if name == "Publish":
                 calls[-1].cancel()
+                await until(lambda: len(node.running.server.tasks) == len(calls) - len(calls) // 3)
         assert await channel.unary_unary("/test/Publish")(b"") == b"ok"
 
 
@@ -186,3 +189,39 @@ def test_only_unary_calls_are_queued() -> None:
     assert {name for name, is_stream in methods.items() if is_stream} == {
         name for name in methods if queue_of(name) is Queue.NONE
     }
+
+
+class PatientCall:
+    """Has five seconds, and joins `running` when it is admitted."""
+
+    def __init__(self, queue, running):
+        self.queue, self.running, self.deadline_s = queue, running, asyncio.get_running_loop().time() + 5
+        queue.join(self, "client", "connection", 5)
+
+    def begin_reading(self):
+        asyncio.get_running_loop().call_soon(self._on_request)
+
+    def _on_request(self):
+        self.queue.note_request(self, 1000, self.deadline_s - asyncio.get_running_loop().time())
+        self.running.append(self)
+
+    def refuse(self, _status):
+        pass
+
+    def on_timeout(self):
+        self.queue.give_up(self)
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("is_short_of_cpu", [True, False])
+async def test_a_node_admits_more_than_it_answers_only_if_it_has_time_to_spare(is_short_of_cpu, monkeypatch) -> None:
+    """It answers 300 calls a second, and gets 900. Those that wait for a disk must not keep others out."""
+    monkeypatch.setattr(LoopDelay, "measure_s", lambda _: 0.01 * is_short_of_cpu)
+    queue, running = TimedQueue("records", LIMITS._replace(max_calls=40_000), GrpcQueueCounters()), deque()
+    for _ in range(1500):
+        for _ in range(9):
+            PatientCall(queue, running)
+        await asyncio.sleep(0.01)
+        for _ in range(3):
+            queue.leave(running.popleft())
+    assert (len(running) < 300) == is_short_of_cpu

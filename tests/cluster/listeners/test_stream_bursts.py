@@ -66,7 +66,7 @@ class Core:
 
     def _new_call(self) -> object:
         handler = SimpleNamespace(request_deserializer=None, response_serializer=None)
-        method = burst_server._Method("Stream", handler, None, queue=None, is_long_poll=False)
+        method = burst_server._Method("Stream", handler, None, queue=None, kind=None)
         return burst_server._Call(self.server, SimpleNamespace(call=self), None, method)
 
     def _step_thread(self) -> None:

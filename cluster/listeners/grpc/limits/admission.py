@@ -12,8 +12,9 @@ from grpc_status.rpc_status import to_status
 
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers, Due
+from ottla.cluster.event_loop.loop_delay import LoopDelay
 from ottla.cluster.listeners.grpc.errors import status_of
-from ottla.cluster.listeners.grpc.limits.call_queue import MAX_RESERVED_BYTES, CallQueue, RefusalReason
+from ottla.cluster.listeners.grpc.limits.call_queue import MAX_RESERVED_BYTES, RUNNING_S, CallQueue, RefusalReason
 from ottla.cluster.listeners.grpc.table import Queue
 from ottla.cluster.settings.memory_shares import QueueShares
 from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
@@ -23,6 +24,8 @@ SERVICE_FRACTION, SERVICE_MAX_S = 0.75, 5.0
 MAX_TIMER_S = 60.0
 """A call that may wait for longer gets no timer, because the timer would outlive it by that long."""
 REFUSALS_PER_TICK = 500
+MANY_CALLS, BUSY_DELAY_S = 100, 0.001
+"""With more calls than these, and a loop that is this late, the node is short of CPU."""
 MIN_WINDOW_BYTES, MAX_WINDOW_BYTES = 64 << 10, 4 << 20
 USUAL_CALLS = 40_000
 """The window grows only on nodes that have memory for more unread calls than these."""
@@ -104,6 +107,7 @@ class TimedQueue:
         self.calls = CallQueue[QueuedCall](limits.max_calls, limits.max_slow_requests, limits.budget_bytes)
         self._loop = asyncio.get_running_loop()
         self._deadlines = CoarseTimers(REFUSALS_PER_TICK)
+        self._delay = LoopDelay()
         self._timed: dict[QueuedCall, Due] = {}
         self._name = name
         self._counters = counters
@@ -132,6 +136,10 @@ class TimedQueue:
     def note_request(self, call: QueuedCall, size: int, left_s: float) -> None:
         """Record that the request of an admitted call has arrived."""
         now_s = self._loop.time()
+        if len(self.calls.entries) > MANY_CALLS and self._delay.measure_s() > BUSY_DELAY_S:
+            # Reservations expire, because their calls may wait for a disk. If they wait for the CPU, they must end
+            # before that: otherwise the node would admit more calls than it answers, until none is answered in time.
+            left_s = min(left_s, RUNNING_S)
         self.calls.note_request(call, size, now_s, now_s + left_s)
         if self.calls.turns:
             self._admit_calls()

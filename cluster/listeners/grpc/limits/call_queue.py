@@ -123,7 +123,7 @@ class CallQueue(Generic[T]):
     def __init__(self, max_calls: int, max_slow_requests: int, budget_bytes: int) -> None:
         self._max_calls = max_calls
         self._max_slow_requests = max_slow_requests
-        self._entries: dict[T, _Entry[T]] = {}
+        self.entries: dict[T, _Entry[T]] = {}
         self._clients: dict[str, _Client[T]] = {}
         self.turns: OrderedDict[_Client[T], None] = OrderedDict()
         """The clients with waiting calls; the first one is next. While there is none, `admit_calls` has no work."""
@@ -135,7 +135,7 @@ class CallQueue(Generic[T]):
         self._answers = _AnswerRate()
 
     def __len__(self) -> int:
-        return len(self._entries)
+        return len(self.entries)
 
     @property
     def next_expiry_s(self) -> float | None:
@@ -147,11 +147,11 @@ class CallQueue(Generic[T]):
     @property
     def may_refuse(self) -> bool:
         """Whether `find_refusal` can find anything, for any client."""
-        return bool(self.turns) or len(self._entries) >= self._max_calls
+        return bool(self.turns) or len(self.entries) >= self._max_calls
 
     def find_refusal(self, client_name: str, max_wait_s: float) -> RefusalReason | None:
         """Return why a client's next call must not be added; None if it may."""
-        client, excess = self._clients.get(client_name), len(self._entries) - self._max_calls
+        client, excess = self._clients.get(client_name), len(self.entries) - self._max_calls
         if client is None:
             return RefusalReason.FULL if excess >= self._max_calls else None
         if client.expected_wait_s > max_wait_s:
@@ -166,7 +166,7 @@ class CallQueue(Generic[T]):
         client = self._clients[client_name] = self._clients.get(client_name) or _Client(client_name)
         connections = client.connections
         connection = connections[connection_name] = connections.get(connection_name) or _Connection(connection_name)
-        entry = self._entries[call] = _Entry(client, connection, now_s)
+        entry = self.entries[call] = _Entry(client, connection, now_s)
         connection.calls += 1
         client.calls += 1
         if not self.turns and self._begin_reading(call, entry, now_s):
@@ -184,7 +184,7 @@ class CallQueue(Generic[T]):
             self.turns.move_to_end(client)
             connection = next(iter(client.turns))
             call = next(iter(connection.waiting))
-            if self._begin_reading(call, self._entries[call], now_s):
+            if self._begin_reading(call, self.entries[call], now_s):
                 client.turns.move_to_end(connection)
                 self._end_wait(call, client, connection)
                 admitted.append(call)
@@ -217,7 +217,7 @@ class CallQueue(Generic[T]):
                 call = next(iter(self._slow))
             else:
                 # The newest one has received the least, and the older ones must be able to end.
-                call = max(reversed(self._slow), key=lambda slow: self._entries[slow].connection.slow_requests)
+                call = max(reversed(self._slow), key=lambda slow: self.entries[slow].connection.slow_requests)
             self.remove_call(call)
             removed.append(call)
         return removed
@@ -234,10 +234,10 @@ class CallQueue(Generic[T]):
 
     def remove_call(self, call: T) -> None:
         """Forget a call in any state, unless it is unknown."""
-        if call not in self._entries:
+        if call not in self.entries:
             return
         entry = self._leave_state(call)
-        del self._entries[call]
+        del self.entries[call]
         self._answers.count += entry.state == _RUNNING
         client, connection = entry.client, entry.connection
         connection.calls -= 1
@@ -249,7 +249,7 @@ class CallQueue(Generic[T]):
 
     def _leave_state(self, call: T) -> _Entry[T]:
         """End a call's wait or its reservation."""
-        entry = self._entries[call]
+        entry = self.entries[call]
         self._reserve(entry, 0)
         if entry.state == _RUNNING:
             self._running.pop(call, None)

@@ -64,6 +64,8 @@ MAX_CALLS_IN_CORE = 1000
 """More calls wait in each of these queues. In an overload all do, so the queue must take a fraction of a second."""
 REFUSALS_PER_TICK, TICK_S = 10, 0.01
 """The lasting rate of refusals, which takes a tenth of the loop. The ticks of a busy loop are further apart."""
+WATCH_S = 0.5
+"""A call with records learns at most this late that its caller has left. Most end sooner, and save an operation."""
 PUBLISH = METHODS["Publish"].path
 BURST_EVENTS, BURST_S = 128, 0.005
 """A burst ends after this many events or seconds. The handlers that it has woken run before the next one."""
@@ -91,7 +93,9 @@ class _State(enum.Enum):
     CLOSED = enum.auto()
 
 
-_OPEN_STATES = _State.SERVING, _State.STOPPING
+# Looking up a member of an enum costs as much as a function call.
+_SERVING, _OPEN_STATES = _State.SERVING, (_State.SERVING, _State.STOPPING)
+_RECORDS, _LONG_POLL, _OK = Queue.RECORDS, Queue.LONG_POLL, grpc.StatusCode.OK
 
 
 class _Burst:
@@ -118,7 +122,7 @@ class _Method(NamedTuple):
     handler: Any
     function: HandlerFunction
     queue: TimedQueue | None
-    is_long_poll: bool
+    kind: Queue
 
 
 class _Accepts:
@@ -135,7 +139,7 @@ class _Accepts:
 
     def ask_for_calls(self, most: int) -> None:
         """Open further requests, as far as they are wanted."""
-        for _ in range(min(most, self._wanted - self._open) if self._server.state is _State.SERVING else 0):
+        for _ in range(min(most, self._wanted - self._open) if self._server.state is _SERVING else 0):
             self._open += 1
             self._request_call(self._on_call)
 
@@ -176,6 +180,8 @@ class BurstServer:
         self.tasks: dict[_Call, asyncio.Task[None]] = {}
         """The calls whose handlers are running. Their tasks raise no errors, and `stop` cancels them."""
         self.burst_count = 0
+        self.unwatched: dict[_Call, None] = {}
+        self._watch_timer: asyncio.TimerHandle | None = None
         self._queues = queues
         self._unstarted: deque[_Call] = deque()
         """The calls without a queue. Thousands of streams arrive faster than they start, and must leave the core."""
@@ -312,8 +318,8 @@ class BurstServer:
         """Start or refuse a new call."""
         path = accepts.path or event.call_details.method
         method = self._methods.get(path) or self._find_method(path)
-        call = _Call(self, event, accepts, cast("_Method", method))
-        if self.state is not _State.SERVING:
+        call = _Call(self, event, accepts, method)  # type: ignore[arg-type]  # without a method it is only refused
+        if self.state is not _SERVING:
             call.send_status(grpc.StatusCode.UNAVAILABLE, STOPPING)
         elif method is None:
             call.send_status(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
@@ -325,6 +331,16 @@ class BurstServer:
         elif not (queue.calls.may_refuse and queue.refuse_without_room(call, call.peer(), call.left_s())):
             self.tasks[call] = self.loop.create_task(call.serve_call())
 
+    def watch_later(self, call: "_Call") -> None:
+        """Call `watch_caller` within WATCH_S, unless the call has left `unwatched` by then."""
+        self.unwatched[call] = None
+        self._watch_timer = self._watch_timer or self.loop.call_later(WATCH_S, self._watch_callers)
+
+    def _watch_callers(self) -> None:
+        calls, self.unwatched, self._watch_timer = self.unwatched, {}, None
+        for call in calls:
+            call.watch_caller()
+
     def _find_method(self, path: bytes) -> _Method | None:
         name = path.decode(errors="replace")
         if handler := find_handler(self._services, name):
@@ -332,15 +348,15 @@ class BurstServer:
                 self._methods.clear()
             kind = queue_of(name := name.rpartition("/")[2])
             queue = self._queues.get(kind)
-            self._methods[path] = _Method(name, handler, function_of(handler), queue, kind is Queue.LONG_POLL)
+            self._methods[path] = _Method(name, handler, function_of(handler), queue, kind)
         return self._methods.get(path)
 
 
 class _Call:
     """One call. Its handler gets it as the `grpc.aio.ServicerContext`, and as the iterator of a stream's requests.
 
-    As with grpc.aio, a handler is cancelled when its caller leaves or its deadline passes. Shortly before that, `read`
-    may return EOF and `write` may raise InternalError.
+    As with grpc.aio, a handler is cancelled when its caller leaves or its deadline passes, but see WATCH_S. Before
+    that, `read` may return EOF and `write` may raise InternalError.
     """
 
     __slots__ = (
@@ -368,7 +384,10 @@ class _Call:
         """Run the handler and send its response. If the caller does not get it, the task ends as cancelled."""
         method = self._method
         try:
-            self._start_batch((cygrpc.ReceiveCloseOnServerOperation(0),), self._on_close)
+            if method.kind is _RECORDS:
+                self._server.watch_later(self)
+            else:
+                self.watch_caller()
             try:
                 if (request := self if method.handler.request_streaming else await self.read()) is grpc.aio.EOF:
                     await self.abort(grpc.StatusCode.INVALID_ARGUMENT, "the call has ended without its request")
@@ -377,7 +396,7 @@ class _Call:
                 request = self._request = None
                 if method.queue is not None:
                     method.queue.leave(self)
-            sent = self.send_status(grpc.StatusCode.OK, response=response)
+            sent = self.send_status(_OK, response=response)
             del response
             if not await sent:
                 raise asyncio.CancelledError
@@ -396,6 +415,10 @@ class _Call:
                     await self.send_status(grpc.StatusCode.UNAVAILABLE, STOPPING)
             finally:
                 del self._server.tasks[self]
+
+    def watch_caller(self) -> None:
+        """Cancel the handler when the caller leaves."""
+        self._start_batch((cygrpc.ReceiveCloseOnServerOperation(0),), self._on_close)
 
     def _on_close(self, event: Event) -> None:
         if self._trailers is None and event.batch_operations[0].cancelled():
@@ -429,7 +452,11 @@ class _Call:
     ) -> asyncio.Future[bool]:
         """End the call, unless it has ended. Without a response all is one frame, after which gRPC's clients retry."""
         status = cygrpc.SendStatusFromServerOperation(trailers, code._value_[0], details.encode(errors="replace"), 0)
-        sent = self._send(*self._output(response), status)
+        operations = [*self._output(response), status]
+        if self._server.unwatched.pop(self, self) is None:
+            # Without this operation, the core would cancel the call when it is freed.
+            operations.append(cygrpc.ReceiveCloseOnServerOperation(0))
+        sent = self._send(*operations)
         self._trailers = self._trailers or trailers
         return sent
 
@@ -438,7 +465,7 @@ class _Call:
         server, queue = self._server, self._method.queue
         request = self._request = server.loop.create_future()
         if queue is not None:
-            queue.join(self, client_of(cast("Any", self)), self.peer(), self.left_s())
+            queue.join(self, client_of(peer := self.peer()), peer, self.left_s())
             return request
         self.begin_reading()
         is_busy = server.burst_count <= self._reads_busy_until
@@ -456,7 +483,7 @@ class _Call:
             return
         data, method = event and event.batch_operations[0].message(), self._method
         if method.queue is not None:
-            if data is None or method.is_long_poll:
+            if data is None or method.kind is _LONG_POLL:
                 method.queue.leave(self)
             else:
                 method.queue.note_request(self, len(data), self.left_s())

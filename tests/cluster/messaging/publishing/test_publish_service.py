@@ -21,7 +21,6 @@ from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceSe
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.simulator.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.producers.request_ids import id_of
 from tests.cluster.replication.replicas import flush, lead, replica
@@ -51,7 +50,7 @@ def sent(*names: str) -> PublishBatches:
     return PublishBatches(ANYBODY, "t", 0, 100, batches, orders=[0] * len(batches))
 
 
-def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
+async def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
     """Leadership returns between two requests. Appending the second would put it before the first forever."""
     partition, refusals = leading(), [NotLeaderOrFollowerError(f"not yet: {step}") for step in ("append", "join")]
 
@@ -61,7 +60,7 @@ def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
         return partition
 
     leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock(), Pace())
-    first = simulate(leader.handle_rpc(sent("one", "two")))
+    first = await leader.handle_rpc(sent("one", "two"))
     assert first.offsets == []
     assert first.refusal is not None
     assert (first.refusal.code, first.refusal.retriable) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, True)
@@ -120,10 +119,10 @@ async def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
     assert values_of(partition.log) == [b"one"]
 
 
-def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
+async def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
     partition = leading()
     leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
-    found = simulate(leader.handle_rpc(sent("one", "two")))
+    found = await leader.handle_rpc(sent("one", "two"))
     assert found.offsets == []
     assert found.refusal is not None
     assert found.refusal.retriable

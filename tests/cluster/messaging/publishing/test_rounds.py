@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from ottla.cluster.event_loop.pace import MIN_SYNC_S, Pace
+from ottla.cluster.event_loop.pace import MAX_PAUSE_S, MIN_SYNC_S, Pace
 from ottla.cluster.messaging.publishing.rounds import (
     ATTEMPT_S,
     LEADER_SHARE,
@@ -272,3 +272,21 @@ async def test_each_order_keeps_its_batches_in_sequence_whatever_fails_at_a_dist
             stored = [batch for batch in leader.log if batch[0] == name]
             assert stored == sorted(stored)
     assert not rounds._queues
+
+
+@with_rounds
+async def test_a_node_that_is_short_of_cpu_sends_to_all_destinations_together(rounds: PublishRounds) -> None:
+    rounds._pace._delay.measure_s = lambda: 1.0
+    first, second, stuck = Leader(rounds), Leader(rounds), Leader(rounds)
+    stuck.hangs = True
+    stuck.submit("never")
+    for _ in range(3):
+        await asyncio.sleep(MAX_PAUSE_S)
+        assert await seconds_of(first.submit("alone")) == pytest.approx(COMMIT_S)
+    outcomes = [first.submit("a"), second.submit("b")]
+    for leader in (first, second) * 4:
+        await asyncio.sleep(COMMIT_S)
+        outcomes.append(leader.submit("c"))
+    await asyncio.gather(*outcomes)
+    assert second.attempts == [["b"], ["c"] * 4]
+    assert first.times_s[-2:] == second.times_s == pytest.approx([second.times_s[0], second.times_s[0] + MAX_PAUSE_S])
