@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from ottla.records.batch import (
+    CONTROL_BIT,
     TRANSACTIONAL_BIT,
     BatchHeader,
     assign,
@@ -32,9 +33,11 @@ class AppendInfo(NamedTuple):
 
     base_offset: int
     end_offset: int
-    duplicate: bool
+    leader_epoch: int
+    """The epoch that has accepted them."""
+    duplicate: bool = False
     """Whether they had been appended before."""
-    append_time_ms: int
+    append_time_ms: int = -1
     """The leader's timestamp under LogAppendTime, otherwise -1."""
     batches: Buffer = b""
     """The bytes that a leader has written."""
@@ -94,7 +97,7 @@ def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, no
                 f"a batch outside of the transaction of producer {producer.producer_id} has these sequence numbers: "
                 "abort the transaction"
             )
-        return AppendInfo(duplicate[0], duplicate[1], duplicate=True, append_time_ms=-1)
+        return AppendInfo(duplicate[0], duplicate[1], leader_epoch, duplicate=True)
     return _append(log, data, checked, leader_epoch, now_ms)
 
 
@@ -112,7 +115,7 @@ def _append_marker(log: LogState, append: MarkerAppend, leader_epoch: int, now_m
                 f"{marker.coordinator_epoch}"
             )
         if decision is not None and decision <= entry.last_decision:
-            return AppendInfo(last_offset, last_offset + 1, duplicate=True, append_time_ms=-1)
+            return AppendInfo(last_offset, last_offset + 1, leader_epoch, duplicate=True)
         if epoch < entry.epoch:
             raise InvalidProducerEpochError(f"producer {producer_id} is at epoch {entry.epoch}, the marker at {epoch}")
     # A marker is not validated: no setting of the topic may keep a transaction open.
@@ -140,7 +143,7 @@ def _append(
     for (_, header), place in zip(checked, placed, strict=True):
         if header.producer_id >= 0:
             log.producers.update(header, place[1], now_ms, marker)
-    return AppendInfo(base, log.log_end_offset, duplicate=False, append_time_ms=stamp, batches=data)
+    return AppendInfo(base, log.log_end_offset, leader_epoch, append_time_ms=stamp, batches=data)
 
 
 def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None) -> AppendInfo:
@@ -157,13 +160,16 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
         # The leader's log starts inside this batch.
         log.truncate_fully_and_start_at(expected, log.producers)
     _check_first_epoch(log, headers[0][1])
-    placed = [(p, h.base_offset, h.last_offset, h.max_timestamp) for p, h in headers]
-    log.append(batches, placed, append_ms, begun_ms, gaps=_has_gaps(headers, log.log_end_offset))
+    placed = [(p, h.base_offset, h.base_offset + h.last_offset_delta, h.max_timestamp) for p, h in headers]
+    log.append(batches, placed, append_ms, begun_ms, gaps=_has_gaps(placed, log.log_end_offset))
+    epoch = None
     for position, header in headers:
-        log.epochs.assign(header.partition_leader_epoch, header.base_offset)
-        log.producers.update(header, header.base_offset, append_ms, marker_at(batches, position, header))
+        if header.partition_leader_epoch != epoch:
+            log.epochs.assign(epoch := header.partition_leader_epoch, header.base_offset)
+        marker = marker_at(batches, position, header) if header.attributes & CONTROL_BIT else None
+        log.producers.update(header, header.base_offset, append_ms, marker)
     log.advance_local_start(start)
-    return AppendInfo(headers[0][1].base_offset, log.log_end_offset, duplicate=False, append_time_ms=-1)
+    return AppendInfo(headers[0][1].base_offset, log.log_end_offset, headers[-1][1].partition_leader_epoch)
 
 
 def _check_first_epoch(log: LogState, header: BatchHeader) -> None:
@@ -257,10 +263,10 @@ def _in_order(batches: Buffer, expected: int, folder: str) -> list[tuple[int, Ba
     return headers
 
 
-def _has_gaps(batches: list[tuple[int, BatchHeader]], expected: int) -> bool:
+def _has_gaps(batches: list[Placed], expected: int) -> bool:
     """Return whether an offset from `expected` on is missing before or between these batches."""
-    for _, header in batches:
-        if header.base_offset != expected:
+    for _, base_offset, last_offset, _ in batches:
+        if base_offset != expected:
             return True
-        expected = header.next_offset
+        expected = last_offset + 1
     return False

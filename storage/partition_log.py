@@ -221,10 +221,6 @@ class PartitionLog:
         """Return the state of a producer, or None."""
         return self._state.producers.get(producer_id)
 
-    def has_request(self, producer_id: int) -> bool:
-        """Return whether the log remembers the request with this id (`request_ids`)."""
-        return self._state.producers.has_request(producer_id)
-
     # Transactions.
 
     @property

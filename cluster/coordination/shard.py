@@ -32,7 +32,6 @@ from ottla.cluster.coordination.state_machine import (
 from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
@@ -44,7 +43,7 @@ from ottla.records.stream import decode_batches
 from ottla.records.transactions import Marker
 from ottla.storage.disk_reads import read_in_steps, read_without_blocking
 from ottla.storage.errors import BatchTooLargeError, NotCachedError
-from ottla.storage.log_append import LeaderAppend, MarkerAppend, TransactionalAppend
+from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend, TransactionalAppend
 
 log = get_logger("coordination")
 
@@ -277,7 +276,7 @@ class CoordinatorShard(Generic[MachineT]):
             self._perform(step, key)
         self._schedule(key)
 
-    def append_marker(self, append: MarkerAppend) -> Appended:
+    def append_marker(self, append: MarkerAppend) -> AppendInfo:
         """Append a transaction marker. The machine applies it when it is committed, before anybody who waits for that
         continues (KAFKA-17507). Raises CoordinatorError and the errors of an append.
         """
@@ -305,18 +304,18 @@ class CoordinatorShard(Generic[MachineT]):
             return
         self._apply_when_committed(appended, step, key)
 
-    def _append_records(self, step: CoordinatorStep[Any]) -> Appended:
+    def _append_records(self, step: CoordinatorStep[Any]) -> AppendInfo:
         now = self._now()
         data = batches(step.records, now.wall_ms, self.partition.log.config.max_message_bytes, step.producer)
         append = data if step.producer is None else TransactionalAppend(data, step.producer, from_coordinator=True)
         return self._append(append, now)
 
-    def _append(self, append: LeaderAppend, now: Timestamps) -> Appended:
+    def _append(self, append: LeaderAppend, now: Timestamps) -> AppendInfo:
         appended = self.partition.append_as_leader(append, acks_all=True, now_wall_ms=now.wall_ms, now_ms=now.now_ms)
         self._replicas.request_flush(self.partition)
         return appended
 
-    def _apply_when_committed(self, appended: Appended, step: CoordinatorStep[Any], key: str | None) -> None:
+    def _apply_when_committed(self, appended: AppendInfo, step: CoordinatorStep[Any], key: str | None) -> None:
         committed = self.partition.committed(appended)
         if committed is None:
             self._apply_committed(step, key, appended.base_offset)

@@ -1,18 +1,6 @@
-"""What appends to a partition and reads from it return."""
+"""What a read from a partition returns."""
 
 from typing import NamedTuple
-
-
-class Appended(NamedTuple):
-    """The result of an append: the records are at [base_offset, end_offset)."""
-
-    base_offset: int
-    end_offset: int
-    append_time_ms: int
-    leader_epoch: int
-    """The epoch that accepted the records."""
-    duplicate: bool = False
-    """Whether the log already contained them."""
 
 
 class LogRead(NamedTuple):

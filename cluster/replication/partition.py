@@ -15,7 +15,7 @@ from uuid import UUID
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.commit_waiters import CommitWaiters
 from ottla.cluster.replication.disk_guard import DiskGuard
-from ottla.cluster.replication.log_results import Appended, LogRead
+from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.common.callbacks import Callbacks
@@ -163,7 +163,7 @@ class Partition:
 
     # Appends.
 
-    def append_as_leader(self, batches: LeaderAppend, *, acks_all: bool, now_wall_ms: int, now_ms: int) -> Appended:
+    def append_as_leader(self, batches: LeaderAppend, *, acks_all: bool, now_wall_ms: int, now_ms: int) -> AppendInfo:
         """Check and append in one step. Raises the errors of `require_writable` and of the log."""
         state = self.require_writable(acks_all=acks_all, is_marker=isinstance(batches, MarkerAppend))
         end_before = self.log.log_end_offset
@@ -178,7 +178,7 @@ class Partition:
             self.current_append = info
             self.on_append.run()
             self.current_append = None
-        return Appended(info.base_offset, info.end_offset, info.append_time_ms, state.leader_epoch, info.duplicate)
+        return info
 
     def require_writable(self, *, acks_all: bool, is_marker: bool = False) -> LeaderState:
         """Return the leader's state if it accepts appends now.
@@ -214,7 +214,7 @@ class Partition:
         """Records below it are on every in-sync replica and may be read. Log start <= high watermark <= log end."""
         return self.role.high_watermark
 
-    def committed(self, appended: Appended) -> "asyncio.Future[None] | None":
+    def committed(self, appended: AppendInfo) -> "asyncio.Future[None] | None":
         """Return a future that completes once the append is committed in its leader epoch, None if it already is.
 
         The future fails with NotLeaderOrFollowerError when the epoch ends first: then the records may or may not

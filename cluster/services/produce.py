@@ -22,7 +22,6 @@ from ottla.cluster.errors import (
     TopicRecreatedError,
 )
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION, FailedBatches, SequenceRange, sequence_range
@@ -40,7 +39,7 @@ from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.group_commit import SyncRound
-from ottla.storage.log_append import LeaderAppend, TransactionalAppend
+from ottla.storage.log_append import AppendInfo, LeaderAppend, TransactionalAppend
 from ottla.storage.producers.errors import OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.producers.request_ids import FIRST_ID, has_request_id
 from ottla.storage.validated_batches import (
@@ -346,7 +345,7 @@ class ProduceService:
 
     def _append(
         self, produced: Produced, partition: Partition, batches: LeaderAppend, acks: int, wall_ms: int
-    ) -> Appended:
+    ) -> AppendInfo:
         appended = partition.append_as_leader(
             batches, acks_all=acks == ACKS_ALL, now_wall_ms=wall_ms, now_ms=self._now_ms()
         )
@@ -357,7 +356,7 @@ class ProduceService:
         return appended
 
     def _count_append(
-        self, produced: Produced, partition: Partition, appended: Appended, acks: int, size: int
+        self, produced: Produced, partition: Partition, appended: AppendInfo, acks: int, size: int
     ) -> Produced:
         counters = self.traffic.served(produced.topic)
         counters.produces += 1

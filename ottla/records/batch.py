@@ -120,7 +120,8 @@ class BatchHeader(NamedTuple):
         return bool(self.attributes & DELETE_HORIZON_BIT)
 
 
-_make = BatchHeader._make
+_new = tuple.__new__
+"""Does what `BatchHeader._make` does, in half the time."""
 _unpack = HEADER.unpack_from
 
 
@@ -134,7 +135,7 @@ def parse_header(buffer: Buffer, position: int = 0) -> BatchHeader:
         raise CorruptBatchError(
             f"a record batch needs {HEADER_BYTES} bytes of header, {len(buffer) - position} are left"
         )
-    header = _make(_unpack(buffer, position))
+    header = _new(BatchHeader, _unpack(buffer, position))
     if header.magic != MAGIC:
         raise CorruptBatchError(f"record batch of magic {header.magic}: only magic {MAGIC} is supported")
     if header.batch_length < HEADER_BYTES - LENGTH_OVERHEAD:
@@ -277,7 +278,7 @@ def set_timestamps(buffer: bytearray, position: int, attributes: int, max_timest
 def seal(header: BatchHeader, records: Buffer) -> bytes:
     """Build a batch from a header and its (compressed) records; this sets the length and the CRC."""
     length = HEADER_BYTES - LENGTH_OVERHEAD + len(records)
-    head = bytearray(HEADER.pack(*header._replace(batch_length=length, crc=0)))
+    head = bytearray(HEADER.pack(header.base_offset, length, *header[2:]))
     crc = crc32c(records, crc32c(bytes(head[CRC_FROM:])))
     _CRC.pack_into(head, CRC_AT, crc)
     return b"".join((head, records))

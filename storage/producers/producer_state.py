@@ -124,10 +124,6 @@ class ProducerStates:
         """Return the state of a producer, or None."""
         return self._entries.get(producer_id)
 
-    def has_request(self, producer_id: int) -> bool:
-        """Return whether the request with this id is known."""
-        return self._requests.get(producer_id) is not None
-
     def check(self, header: BatchHeader) -> BatchMetadata | None:
         """Validate a batch before the leader appends it. Returns None if it is new, or else the earlier append.
 

@@ -54,7 +54,6 @@ from ottla.cluster.messaging.publishing.rounds import CommittedBatches, PublishN
 from ottla.cluster.messaging.reading.cursor import describe_key
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
-from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
@@ -70,6 +69,7 @@ from ottla.records.batch import BatchHeader, validate_batch
 from ottla.records.buffer import Buffer
 from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import OffsetOutOfRangeError
+from ottla.storage.log_append import AppendInfo
 
 READ_BYTES = 64 << 10
 STEPS_PER_TURN = 8
@@ -282,5 +282,5 @@ def _metadata_of(conflict: Conflict) -> tuple[tuple[str, str], ...]:
 
 def _commit_of(partition: Partition, base_offset: int, end_offset: int) -> Produced:
     """Return what waits until records that the log has already are committed in this leader epoch."""
-    done = partition.committed(Appended(base_offset, end_offset, -1, partition.leader_epoch, duplicate=True))
+    done = partition.committed(AppendInfo(base_offset, end_offset, partition.leader_epoch, duplicate=True))
     return Produced(partition.topic, partition.identity.partition, None, base_offset, name=partition.name, done=done)

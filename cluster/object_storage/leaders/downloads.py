@@ -19,7 +19,6 @@ from ottla.cluster.object_storage.leaders.restored_offsets import offset_lowerin
 from ottla.cluster.object_storage.leaders.uploads import with_epochs
 from ottla.cluster.object_storage.messages import BackupError, StorageReply
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
-from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.kraft.metadata.remote_log import RemoteLog, RemoteState
@@ -27,6 +26,7 @@ from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
 from ottla.records.replaced_values import with_replaced_values
 from ottla.records.transactions import AbortedBatches
+from ottla.storage.log_append import AppendInfo
 from ottla.storage.work_steps import yield_to_loop
 
 DOWNLOADS_MAX = 8
@@ -92,7 +92,7 @@ async def describe_downloads(node: StorageDependencies) -> StorageReply:
 
 
 async def _until_committed(partition: Partition, epoch: int) -> None:
-    if (committed := partition.committed(Appended(0, partition.log.log_end_offset, -1, epoch))) is not None:
+    if (committed := partition.committed(AppendInfo(0, partition.log.log_end_offset, epoch))) is not None:
         await committed
 
 

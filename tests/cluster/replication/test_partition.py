@@ -6,19 +6,19 @@ import pytest
 
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.disk_guard import DiskGuard
-from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogOfflineError, OffsetOutOfRangeError
+from ottla.storage.log_append import AppendInfo
 from tests.cluster.replication.replicas import append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
 
 pytestmark = pytest.mark.virtual_time
 
 
-def put(partition: Partition, data: bytes, *, acks_all: bool = True) -> Appended:
+def put(partition: Partition, data: bytes, *, acks_all: bool = True) -> AppendInfo:
     return partition.append_as_leader(data, acks_all=acks_all, now_wall_ms=NOW_MS, now_ms=0)
 
 
@@ -70,7 +70,7 @@ async def test_a_wait_completes_when_leader_and_follower_have_synced() -> None:
     assert not done.done()
     flush(partition)
     assert done.done()
-    assert partition.committed(Appended(0, 1, -1, 1)) is None
+    assert partition.committed(AppendInfo(0, 1, 1)) is None
 
 
 @pytest.mark.parametrize("again", [False, True])
