@@ -6,6 +6,7 @@ from msgspec import Meta, Struct, field
 
 from ottla.client.admin import Admin
 from ottla.client.maintenance.trimming import trim_topic
+from ottla.client.offsets import OffsetSpec
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import route
 from ottla.cluster.security.caller import Caller
@@ -39,6 +40,12 @@ class TopicTruncation(NamedTopic, frozen=True):
     before_ms: Int64 | None = None
     before_offset: Int64 | None = None
     everything: bool = False
+
+
+class TruncationResult(ChangeResult, frozen=True):
+    """changed: the partitions that have lost records. deleted_records: counted by offsets, as a topic's records are."""
+
+    deleted_records: int = 0
 
 
 class TopicSettingChanges(NamedTopic, frozen=True):
@@ -98,21 +105,25 @@ class TopicOperations:
         return ChangeResult()
 
     @route("POST", "/topics/{topic}/truncate")
-    async def truncate_topic(self, _caller: Caller, request: TopicTruncation) -> ChangeResult:
-        """Permanently delete the oldest records. The result counts partitions."""
+    async def truncate_topic(self, _caller: Caller, request: TopicTruncation) -> TruncationResult:
+        """Permanently delete the oldest records."""
         if (request.before_ms is not None) + (request.before_offset is not None) + request.everything != 1:
             raise InvalidRequestError(
                 f"to truncate {request.topic}, give exactly one of before_ms, before_offset and everything"
             )
         async with Admin(self._bootstrap) as admin:
+            (topic,) = await admin.topics([request.topic])
+            chosen = range(len(topic.partitions)) if request.partition is None else [request.partition]
+            before = await admin.offsets({(topic.name, partition): OffsetSpec.EARLIEST for partition in chosen})
             starts = await trim_topic(
                 admin,
                 request.topic,
-                [] if request.partition is None else [request.partition],
+                chosen,
                 before_offset=-1 if request.before_offset is None else request.before_offset,
                 before_ms=request.before_ms,
             )
-        return ChangeResult(len(starts))
+        deleted = [max(start - before[topic.name, partition].offset, 0) for partition, start in starts]
+        return TruncationResult(sum(map(bool, deleted)), deleted_records=sum(deleted))
 
     @route("GET", "/topics/{topic}/settings")
     async def list_topic_settings(self, _caller: Caller, request: NamedTopic) -> TopicSettingList:

@@ -76,7 +76,7 @@ class DeadLetterList(Struct, frozen=True):
     """A page of dead letters, in the order in which they were given up.
 
     matching, last_number, exceptions and topics cover all pages. next_start: the start of the next page, if any.
-    log_topic: the name of the group's dead-letter topic.
+    log_topic: the name of the group's dead-letter topic. retry_logs: those that a decision writes to.
     """
 
     rows: list[DeadLetterRow]
@@ -86,17 +86,23 @@ class DeadLetterList(Struct, frozen=True):
     exceptions: list[NamedCount]
     topics: list[NamedCount]
     log_topic: str
+    retry_logs: list[str]
     coverage: LogCoverage
 
 
 class DeadLetterDetail(Struct, frozen=True):
-    """A dead letter with its present value. earlier_of_key: how many older ones of its key wait, too."""
+    """A dead letter with its present value. earlier_of_key: how many older ones of its key wait, too.
+
+    log_topic, retry_log: the topics that a decision writes to.
+    """
 
     row: DeadLetterRow
     record: RecordView
     traceback: str
     is_editable: bool
     earlier_of_key: int
+    log_topic: str
+    retry_log: str
 
 
 class DecisionProgress(Struct, frozen=True):

@@ -76,6 +76,10 @@ class DeadLetterOperations:
             exceptions=most_common(entry.reason.exception for entry in matching),
             topics=most_common(entry.source.topic for entry in matching),
             log_topic=topic_names.dead_letters(request.group),
+            retry_logs=[
+                topic_names.retry_log(request.group, topic)
+                for topic in sorted({each.source.topic for each in matching})
+            ],
             coverage=coverage,
         )
 
@@ -106,6 +110,8 @@ class DeadLetterOperations:
             viewer.mask_text(entry, stored.reason.trace),
             is_whole_text and entry.status is DeadLetterStatus.WAITING,
             sum(_precedes(other, entry) for other in _with_status(index.entries())),
+            topic_names.dead_letters(request.group),
+            topic_names.retry_log(request.group, entry.source.topic),
         )
 
     @route("POST", "/groups/{group}/dead-letters/{number}/value")

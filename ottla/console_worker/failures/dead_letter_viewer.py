@@ -27,7 +27,7 @@ class DeadLetterViewer:
             entry
             for entry in entries
             if selection.matches_record(entry.source.topic, entry.key)
-            and (not selection.exception or selection.matches_cause(self._cause(entry)))
+            and (not selection.has_cause or selection.matches_cause(self._cause(entry)))
         ]
 
     async def view_row(self, entry: DeadLetterEntry, message_characters_max: int | None = None) -> DeadLetterRow:

@@ -30,11 +30,20 @@ class FailureCause(NamedTuple):
 
 
 class FailureFilter(NamedGroup, frozen=True):
-    """Selects failed records of a group. key: the whole key, as text. exception: a part of its name or message."""
+    """Selects failed records of a group. key: the whole key, as text. exception: a part of its name or message.
+
+    exception_name: its whole name.
+    """
 
     topic: _Text | None = None
     key: _Text | None = None
     exception: _Text | None = None
+    exception_name: _Text | None = None
+
+    @property
+    def has_cause(self) -> bool:
+        """Whether `matches_cause` can be false."""
+        return bool(self.exception or self.exception_name)
 
     def matches_record(self, topic: str, key: bytes | None) -> bool:
         """Return whether the topic and the key are the wanted ones."""
@@ -42,7 +51,8 @@ class FailureFilter(NamedGroup, frozen=True):
 
     def matches_cause(self, cause: FailureCause) -> bool:
         """Return whether the exception is a wanted one. The message is masked, so a search cannot reveal it."""
-        return (self.exception or "").lower() in ": ".join(cause).lower()
+        has_text = (self.exception or "").lower() in ": ".join(cause).lower()
+        return has_text and self.exception_name in (None, cause.exception)
 
 
 class NamedCount(Struct, frozen=True):

@@ -30,10 +30,15 @@ from ottla.retries.dead_letter_topic import DeadLetterTopic
 
 
 class RetrySelection(FailureFilter, frozen=True):
-    """Selects the first waiting record of each key that matches all given fields."""
+    """Selects the first waiting record of each key that matches all given fields.
+
+    failed_up_to_ms, at_most: the `last_failed_ms` and the `matching` of a list, so that later failures are left out.
+    """
 
     partition: Int32 | None = None
     offset: Int64 | None = None
+    failed_up_to_ms: Int64 | None = None
+    at_most: Int64 | None = None
 
 
 class RetryPosition(NamedGroup, frozen=True):
@@ -67,6 +72,7 @@ class RetryRow(Struct, frozen=True):
 
     state: waiting, running, outage, or blocked by its dead letter. behind: later records of the key that wait for it.
     failed_ms: the first failure. due_ms: the next attempt; None if it is due at once or is blocked.
+    log_topic: its retry log.
     """
 
     topic: str
@@ -80,6 +86,7 @@ class RetryRow(Struct, frozen=True):
     behind: int
     failed_ms: int | None
     due_ms: int | None
+    log_topic: str
 
 
 class RetryList(Struct, frozen=True):
@@ -87,6 +94,7 @@ class RetryList(Struct, frozen=True):
 
     rows: list[RetryRow]
     matching: int
+    last_failed_ms: int
     exceptions: list[NamedCount]
     topics: list[NamedCount]
     log_topics: list[str]
@@ -124,10 +132,11 @@ class RetryOperations:
         """Return the first waiting record of each key, those with the earliest first failure first."""
         async with reading_logs(self._bootstrap) as access:
             by_group, coverage = await self._read_retries(access, caller, [request.group])
-        matching = sorted(self._select(by_group[request.group], request), key=lambda retry: retry.tries.failed_ms)
+        matching = self._select(by_group[request.group], request)
         return RetryList(
             rows=[await self._view_row(request.group, retry, MESSAGE_CHARACTERS_MAX) for retry in matching[:ROWS_MAX]],
             matching=len(matching),
+            last_failed_ms=max(matching[-1].tries.failed_ms if matching else 0, 0),
             exceptions=most_common(_unmasked_cause(retry).exception for retry in matching),
             topics=most_common(retry.topic_partition.topic for retry in matching),
             log_topics=[
@@ -193,14 +202,17 @@ class RetryOperations:
         return by_group, coverage
 
     def _select(self, retries: Iterable[PendingRetry], selection: RetrySelection) -> list[PendingRetry]:
-        return [
+        """Return the matching records, those with the earliest first failure first."""
+        matching = [
             retry
             for retry in retries
             if selection.matches_record(retry.topic_partition.topic, retry.key)
             and selection.partition in (None, retry.topic_partition.partition)
             and selection.offset in (None, retry.offset)
-            and (not selection.exception or selection.matches_cause(self._cause(selection.group, retry)))
+            and (selection.failed_up_to_ms is None or retry.tries.failed_ms <= selection.failed_up_to_ms)
+            and (not selection.has_cause or selection.matches_cause(self._cause(selection.group, retry)))
         ]
+        return sorted(matching, key=lambda retry: retry.tries.failed_ms)[: selection.at_most]
 
     def _cause(self, group: str, retry: PendingRetry) -> FailureCause:
         exception, message = _unmasked_cause(retry)
@@ -222,6 +234,7 @@ class RetryOperations:
             behind=retry.behind,
             failed_ms=retry.tries.failed_ms if retry.tries.failed_ms >= 0 else None,
             due_ms=retry.due_ms,
+            log_topic=topic_names.retry_log(group, retry.topic_partition.topic),
         )
 
 

@@ -1,4 +1,4 @@
-"""Writes decoded and masked records as the lines of a download."""
+"""Writes records as the lines of a download: exactly, or as a view that is decoded for people."""
 
 import csv
 import io
@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from ottla.client.json_records import plain
+from ottla.client.json_records import encode, plain
 from ottla.client.records import ConsumerRecord
 from ottla.common.spreadsheets import as_cell
 from ottla.console_worker.messages.masking import MASKED
@@ -15,9 +15,10 @@ from ottla.console_worker.messages.payloads import STRUCTURED, ChosenFormat, Pay
 from ottla.console_worker.messages.record_viewer import RecordViewer
 
 
-class JsonLinesFile:
-    """Has the fields of `ottla consume --json`, but a decoded value is JSON instead of a string."""
+class DecodedFile:
+    """A view: a decoded value is JSON instead of a string. Its further fields keep an import from taking it."""
 
+    ending = "decoded.jsonl"
     content_type = "application/x-ndjson"
     first_line = b""
 
@@ -27,29 +28,40 @@ class JsonLinesFile:
 
     def encode_line(self, record: ConsumerRecord) -> bytes:
         """Return one line. The viewer must have loaded the record's schemas."""
-        value = self._viewer.decode_value(record, self._chosen)
+        key, value = self._viewer.decode_key(record), self._viewer.decode_value(record, self._chosen)
         fields = {
             "topic": record.topic,
             "partition": record.partition,
             "offset": record.offset,
             "timestamp_ms": record.timestamp_ms,
-            "key": _as_json(self._viewer.decode_key(record)),
+            "key": _as_json(key),
             "value": _as_json(value),
             "headers": [[name, plain(data)] for name, data in self._viewer.visible_headers(record)],
         }
-        if value.format == "protobuf" and (name := self._viewer.messages.message_name(record.topic, record.headers)):
-            # Without these, an import would store the JSON, or lose fields.
-            fields["message"] = name
-            fields |= {"unknown_fields": True} if value.has_unknown_fields else {}
-            fields |= {"masked": True} if self._viewer.is_masked(record) else {}
+        if self._viewer.is_masked(record):
+            fields["masked"] = True
+        else:
+            fields |= {"key_format": _format_name(key), "value_format": _format_name(value, null="tombstone")}
+        fields |= {"unknown_fields": True} if value.has_unknown_fields else {}
         return msgspec.json.encode(fields) + b"\n"
 
 
-class CsvFile:
-    """Has a cell for each field. A spreadsheet program must not take the text of a record for a formula."""
+class ExactFile(DecodedFile):
+    """What `ottla produce --records` reads. A masked record has only its view, which the import refuses."""
 
+    ending = "jsonl"
+
+    def encode_line(self, record: ConsumerRecord) -> bytes:
+        """Return one line. The viewer must have loaded the record's schemas."""
+        return super().encode_line(record) if self._viewer.is_masked(record) else encode(record) + b"\n"
+
+
+class CsvFile:
+    """A view with a cell for each field. A spreadsheet program must not take the text of a record for a formula."""
+
+    ending = "csv"
     content_type = "text/csv; charset=utf-8"
-    first_line = b"partition,offset,timestamp_ms,key,value,headers\r\n"
+    first_line = b"partition,offset,timestamp_ms,key,value,headers,key_format,value_format\r\n"
 
     def __init__(self, viewer: RecordViewer, chosen: ChosenFormat) -> None:
         self._viewer = viewer
@@ -57,14 +69,23 @@ class CsvFile:
 
     def encode_line(self, record: ConsumerRecord) -> bytes:
         """Return one row. The viewer must have loaded the record's schemas."""
-        value = self._viewer.decode_value(record, self._chosen)
+        key, value = self._viewer.decode_key(record), self._viewer.decode_value(record, self._chosen)
         headers = [[name, plain(data)] for name, data in self._viewer.visible_headers(record)]
         texts = (
-            self._viewer.decode_key(record).as_text(),
+            key.as_text(),
             MASKED if value.format == "hidden" else value.as_text(),
             msgspec.json.encode(headers).decode(),
+            _format_name(key),
+            _format_name(value, null="tombstone"),
         )
         return _csv_row([record.partition, record.offset, record.timestamp_ms, *map(as_cell, texts)])
+
+
+FILES: dict[str, type[DecodedFile | CsvFile]] = {"jsonl": ExactFile, "decoded": DecodedFile, "csv": CsvFile}
+
+
+def _format_name(payload: Payload, null: str = "none") -> str:
+    return {"null": null, "hex": "binary"}.get(payload.format, payload.format)
 
 
 def _as_json(payload: Payload) -> Any:

@@ -10,6 +10,14 @@ from ottla.console_worker.messages.payloads import STRUCTURED, Payload
 from ottla.console_worker.messages.record_viewer import RecordViewer
 from ottla.console_worker.messages.requests import MessageProblems, MessageSelection
 
+REASONS_MAX = 8
+_UNSTRUCTURED = {
+    "null": "the record is a tombstone: ",
+    "text": "the value is text, without fields: ",
+    "hex": "the value is binary, without fields: ",
+    "hidden": "the value is hidden: ",
+}
+
 
 class RecordMatcher:
     """Has the conditions of one request on the contents of records."""
@@ -70,9 +78,15 @@ class RecordMatcher:
         try:
             return expression.is_true_for(variables)
         except CelFilterError as error:
-            self.problems.filter_failures += 1
-            self.problems.filter_reason = self.problems.filter_reason or str(error)
+            kind = _UNSTRUCTURED.get(value.format, "") if "value" in expression.names else ""
+            self._note_filter_failure(f"{kind}{error}")
             return False
+
+    def _note_filter_failure(self, reason: str) -> None:
+        reasons = self.problems.filter_failures
+        if reason not in reasons and len(reasons) >= REASONS_MAX:
+            reason = "other reasons"
+        reasons[reason] = reasons.get(reason, 0) + 1
 
 
 def _is_shown_as_written(value: bytes | None) -> bool:

@@ -19,8 +19,7 @@ PartitionOffsets = Annotated[str, Meta(pattern=r"^(\d{1,9}:\d{1,18}(,\d{1,9}:\d{
 class MessageSelection(msgspec.Struct, frozen=True, kw_only=True):
     """Selects records. All given conditions must hold.
 
-    key: the whole key; only its partition is read, as Java's and Ottla's producers choose it, unless `all_partitions`
-    or `partitions` is given. text: a part of the key, the value or a header, in any case. header: name or name=value.
+    key: the whole key. text: a part of the key, the value or a header, in any case. header: name or name=value.
     filter: an expression in CEL about key, value, headers, partition, offset and timestamp_ms. format: of values.
     positions: where to continue, from the last event of an earlier request.
     """
@@ -28,7 +27,6 @@ class MessageSelection(msgspec.Struct, frozen=True, kw_only=True):
     topic: TopicName
     partitions: list[PartitionNumber] = []
     key: SearchText = ""
-    all_partitions: bool = False
     text: SearchText = ""
     header: SearchText = ""
     filter: SearchText = ""
@@ -53,26 +51,27 @@ class MessageSearchRequest(MessageRange, frozen=True, kw_only=True):
 
 
 class MessageDownloadRequest(MessageRange, frozen=True, kw_only=True):
-    """A file with at most `limit` matches."""
+    """A file with at most `limit` matches. jsonl has the exact bytes, for an import. decoded and csv are views."""
 
-    file_format: Literal["jsonl", "csv"] = "jsonl"
+    order: Literal["newest", "oldest"] = "oldest"
+    file_format: Literal["jsonl", "decoded", "csv"] = "jsonl"
     limit: Annotated[int, Meta(ge=1, le=1_000_000)] = 100_000
 
 
 class MessageProblems(msgspec.Struct):
-    """Counts the records that a search could not judge, with the first reason of each kind."""
+    """Counts the records that a search could not judge. unreadable_reason: the first. filter_failures: by reason."""
 
     unreadable: int = 0
     unreadable_reason: str = ""
-    filter_failures: int = 0
-    filter_reason: str = ""
+    filter_failures: dict[str, int] = {}
 
 
 class MessageSearchEvent(msgspec.Struct, frozen=True):
     """The progress of a search, with the matches since the previous event.
 
     read, total: counts of offsets. partition_count: of the topic. partitions: those that are read. positions: where to
-    continue; empty if nothing is left. ends: where a tail continues.
+    continue; empty if nothing is left. ends: where a tail continues. key_partition: where Java's and Ottla's producers
+    now put the key.
     """
 
     records: list[RecordView]
@@ -80,6 +79,7 @@ class MessageSearchEvent(msgspec.Struct, frozen=True):
     total: int
     partition_count: int
     partitions: list[int]
+    key_partition: int | None
     positions: str
     ends: str
     problems: MessageProblems

@@ -14,7 +14,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.security.caller import Caller
 from ottla.common.commands import command_line
 from ottla.console_worker.messages.labeled_records import LABELS
-from ottla.console_worker.messages.record_files import CsvFile, JsonLinesFile
+from ottla.console_worker.messages.record_files import FILES, CsvFile, DecodedFile
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.record_viewer import PREVIEW, RecordView, RecordViewer
 from ottla.console_worker.messages.requests import (
@@ -29,6 +29,7 @@ from ottla.console_worker.messages.requests import (
 from ottla.console_worker.messages.topic_scan import TopicScan
 from ottla.console_worker.messages.topic_tail import TopicTail
 from ottla.errors import ErrorCode, OttlaError
+from ottla.records.key_partition import partition_for_key
 
 READERS_MAX, READERS_PER_CALLER_MAX = 16, 8
 PROGRESS_S = 0.25
@@ -86,6 +87,9 @@ class MessageSearchOperations:
                     total=scan.total,
                     partition_count=scan.partition_count,
                     partitions=sorted(scan.ends),
+                    key_partition=partition_for_key(request.key.encode(), scan.partition_count)
+                    if request.key
+                    else None,
                     positions=encode_positions(scan.positions),
                     ends=encode_positions(scan.ends),
                     problems=matcher.problems,
@@ -114,13 +118,11 @@ class MessageSearchOperations:
                 "downloads are switched off (console.download.enable): use "
                 f"`{command_line('ottla consume {}', request.topic)}`"
             )
-        file = (CsvFile if request.file_format == "csv" else JsonLinesFile)(self._viewer, request.format)
-        return Download(
-            f"{request.topic}.{request.file_format}", file.content_type, self._chunks(caller, request, file)
-        )
+        file = FILES[request.file_format](self._viewer, request.format)
+        return Download(f"{request.topic}.{file.ending}", file.content_type, self._chunks(caller, request, file))
 
     async def _chunks(
-        self, caller: Caller, request: MessageDownloadRequest, file: CsvFile | JsonLinesFile
+        self, caller: Caller, request: MessageDownloadRequest, file: CsvFile | DecodedFile
     ) -> AsyncGenerator[bytes, None]:
         matcher = RecordMatcher(request, self._viewer)
         yield_budget = YieldBudget()

@@ -12,7 +12,6 @@ from ottla.common.wording import counted
 from ottla.console_worker.messages.partition_scan import BackwardScan, ForwardScan, PartitionScan, ScanContext
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.requests import MessageRange, MessageSelection, decode_positions
-from ottla.records.key_partition import partition_for_key
 
 KEPT_BYTES_MAX = 16 << 20
 """For the matches of all partitions together, but each keeps at least one."""
@@ -109,8 +108,6 @@ def select_partitions(selection: MessageSelection, count: int) -> list[int]:
         raise NoPartitionError(
             f"{selection.topic} has {counted(count, 'partition')}, numbered from 0; there is no partition {named[-1]}"
         )
-    if not named and selection.key and not selection.all_partitions:
-        return [partition_for_key(selection.key.encode(), count)]
     return named or list(range(count))
 
 

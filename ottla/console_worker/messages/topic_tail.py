@@ -4,6 +4,8 @@ import asyncio
 import heapq
 import itertools
 
+from msgspec.structs import replace
+
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import UnreadableRecordsError
@@ -22,6 +24,8 @@ from ottla.console_worker.messages.requests import (
 from ottla.console_worker.messages.topic_scan import select_partitions
 
 EVENT_S = 0.25
+LOOKUP_S = 2.0
+"""How often the tail looks for added partitions."""
 SHOWN_MAX = 1000
 """The number of records in one event."""
 KEPT_BYTES_MAX = 16 << 20
@@ -45,22 +49,31 @@ class TopicTail:
         self._arrivals = itertools.count()
         self._buffered_bytes = 0
         self._skipped = 0
+        self._next_lookup_s = 0.0
 
     async def start_tail(self, admin: Admin) -> None:
         """Begin at the request's positions, or else at the end. Raises OttlaError."""
-        topic = self._selection.topic
-        count = len(await self._consumer.partitions_of(topic))
-        partitions = [TopicPartition(topic, index) for index in select_partitions(self._selection, count)]
+        topic, partitions = self._selection.topic, await self._selected_partitions()
         # The high watermarks, where a search ends. From the last stable offsets, its pending records would repeat.
         ends = await admin.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
         given = decode_positions(self._selection.positions)
         self._consumer.assign(partitions)
         for (_, index), end in ends.items():
-            self._consumer.seek((topic, index), min(given.get(index, end.offset), end.offset))
+            # A partition that the positions lack was added after them.
+            if index in given or not given:
+                self._consumer.seek((topic, index), min(given.get(index, end.offset), end.offset))
+
+    async def _selected_partitions(self) -> list[TopicPartition]:
+        self._next_lookup_s = asyncio.get_running_loop().time() + LOOKUP_S
+        known = await self._consumer.partitions_of(self._selection.topic)
+        return [known[index] for index in select_partitions(replace(self._selection, positions=""), len(known))]
 
     async def next_event(self) -> MessageTailEvent:
         """Collect records for EVENT_S. Raises OttlaError."""
         loop = asyncio.get_running_loop()
+        if loop.time() >= self._next_lookup_s:
+            # A node with older metadata may know fewer. New partitions are read from their start.
+            self._consumer.assign(sorted({*self._consumer.assignment, *await self._selected_partitions()}))
         end_s = loop.time() + EVENT_S
         while (left_s := end_s - loop.time()) > 0:
             await self._poll_once(left_s)

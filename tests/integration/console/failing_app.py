@@ -39,10 +39,12 @@ class FailingApp:
         self._repaired.touch()
 
     async def handle(self, order: dict[str, Any]) -> None:
-        """`fail` is "invalid" for a dead letter, "later" for a retry in an hour, or "hang"."""
+        """`fail` is "invalid" or "garbled" for a dead letter, "later" for a retry in an hour, or "hang"."""
         failure = None if self._repaired.exists() else order.get("fail")
         if failure == "invalid":
             raise ValueError(f"card {order.get('card')} is invalid")
+        if failure == "garbled":
+            raise UnicodeError("the name cannot be read")
         if failure == "later":
             raise ConnectionError(f"the bank of card {order.get('card')} does not answer")
         if failure == "hang":

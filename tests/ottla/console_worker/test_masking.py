@@ -14,7 +14,7 @@ from ottla.cluster.settings.masking_rules import MaskingRule
 from ottla.cluster.settings.node_config import load
 from ottla.console_worker.messages.masking import TopicMasks
 from ottla.console_worker.messages.payloads import ChosenFormat
-from ottla.console_worker.messages.record_files import CsvFile, JsonLinesFile
+from ottla.console_worker.messages.record_files import FILES
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.record_viewer import RecordViewer
 from ottla.console_worker.messages.requests import MessageSelection
@@ -72,7 +72,7 @@ def test_nothing_reveals_a_masked_part(rule: MaskingRule, searches: list[dict[st
 
     async def check(record: ConsumerRecord, chosen: ChosenFormat) -> None:
         view = msgspec.json.encode(await viewer.view_record(record, chosen=chosen))
-        for output in (view, *(kind(viewer, chosen).encode_line(record) for kind in (JsonLinesFile, CsvFile))):
+        for output in (view, *(kind(viewer, chosen).encode_line(record) for kind in FILES.values())):
             assert not any(each in output for each in (b"111", b"31 31", b"NDExM", b"QxMT", b"0MTEx")), output
         for each in searches:
             assert not await RecordMatcher(MessageSelection(topic="t", format=chosen, **each), viewer).is_match(record)

@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 
 from ottla.client import json_records
+from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord
 from ottla.cluster.console.worker_protocol import WorkerSettings
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.console_worker.messages.cel_filter import CelFilterError
-from ottla.console_worker.messages.record_files import CsvFile, JsonLinesFile
+from ottla.console_worker.messages.record_files import CsvFile, DecodedFile, ExactFile
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.record_viewer import RecordViewer
 from ottla.console_worker.messages.requests import MessageDownloadRequest, MessageSelection
 from ottla.console_worker.messages.search_operations import DownloadRefusedError, MessageSearchOperations
 from ottla.console_worker.messages.topic_scan import select_partitions
-from ottla.records.key_partition import partition_for_key
 from tests.needs import only_with
 
 WITH_CEL = only_with("cel-expr-python")
@@ -76,8 +76,18 @@ def test_a_filter_sees_what_follows_a_zero_byte(expression: str) -> None:
 def test_a_filter_without_a_result_is_counted(expression: str, reason: str) -> None:
     matcher = matcher_of(filter=expression)
     assert not asyncio.run(matcher.is_match(RECORD))
-    assert matcher.problems.filter_failures == 1
-    assert reason in matcher.problems.filter_reason
+    ((found, count),) = matcher.problems.filter_failures.items()
+    assert (reason in found, count) == (True, 1)
+
+
+@WITH_CEL
+def test_each_skipped_record_has_its_own_reason() -> None:
+    matcher = matcher_of(filter="value.id > 1")
+    for value in (b'{"id": 99999999999999999999}', b"\xff\x00", b"\xff\x01", None):
+        assert not asyncio.run(matcher.is_match(RECORD._replace(value=value)))
+    large, binary, tombstone = matcher.problems.filter_failures
+    assert list(matcher.problems.filter_failures.values()) == [1, 2, 1]
+    assert ("binary" in large, "binary" in binary, "tombstone" in tombstone) == (False, True, True)
 
 
 def test_a_filter_says_which_library_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,16 +105,23 @@ def test_an_invalid_filter_is_refused(expression: str) -> None:
         matcher_of(filter=expression)
 
 
-def test_a_search_for_a_key_reads_one_partition_unless_all_are_wanted() -> None:
-    assert select_partitions(MessageSelection(topic="t", key="a"), 9) == [partition_for_key(b"a", 9)]
-    assert select_partitions(MessageSelection(topic="t", key="a", all_partitions=True), 3) == [0, 1, 2]
+def test_a_search_for_a_key_reads_all_partitions() -> None:
+    assert select_partitions(MessageSelection(topic="t", key="a"), 3) == [0, 1, 2]
 
 
-def test_json_lines_have_one_record_each_and_can_be_produced_again() -> None:
-    (line,) = JsonLinesFile(VIEWER, "auto").encode_line(RECORD).splitlines()
-    assert json.loads(line)["value"] == json.loads(VALUE)
-    binary = json_records.decode(JsonLinesFile(VIEWER, "auto").encode_line(RECORD._replace(value=b"\xff\x00")))
-    assert (binary.key, binary.value, binary.headers) == (RECORD.key, b"\xff\x00", RECORD.headers)
+@pytest.mark.parametrize(
+    ("value", "name"),
+    [(VALUE, "json"), (b"\x80", "msgpack"), (b"\xff", "binary"), (None, "tombstone"), (b"", "text"), (b"null", "json")],
+)
+def test_a_download_has_the_bytes_and_a_view_names_their_format(value: bytes | None, name: str) -> None:
+    record = RECORD._replace(value=value)
+    imported = json_records.decode(ExactFile(VIEWER, "text").encode_line(record))
+    assert (imported.key, imported.value, imported.headers) == (RECORD.key, value, RECORD.headers)
+    (line,) = DecodedFile(VIEWER, "auto").encode_line(record).splitlines()
+    (row,) = csv.reader(io.StringIO(CsvFile(VIEWER, "auto").encode_line(record).decode(), newline=""))
+    assert json.loads(line)["value_format"] == row[-1] == name
+    with pytest.raises(ClientError, match="key_format"):
+        json_records.decode(line)
 
 
 @pytest.mark.parametrize("text", ["=1+1", "+A1", "-A1", "@SUM(A1)", "\tx", "\r=1", '  =1",=2'])

@@ -13,11 +13,12 @@ from ottla.cli.line_formats import PlainLines, RecordLines
 from ottla.cli.printing import Printer
 from ottla.cli.protobuf_values import ProtobufValues
 from ottla.cli.reading import Filter
+from ottla.client import json_records
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord
 from ottla.cluster.console.worker_protocol import WorkerSettings
 from ottla.cluster.settings.masking_rules import MaskingRule
-from ottla.console_worker.messages.record_files import JsonLinesFile
+from ottla.console_worker.messages.record_files import DecodedFile, ExactFile
 from ottla.console_worker.messages.record_viewer import RecordViewer
 from ottla.payloads.errors import PayloadError
 from ottla.payloads.protobuf_files import _compile, read_message_types
@@ -137,15 +138,16 @@ def viewer_of(location, *rules):
     return viewer
 
 
-def test_the_console_decodes_a_topic_its_dead_letters_and_its_downloads(descriptor_set, order):
+def test_the_console_decodes_a_topic_its_dead_letters_and_its_downloads(descriptor_set):
     viewer = viewer_of(descriptor_set)
     for record in record_of(ORDER), record_of(ORDER, "g.dead-letters", ((READ_FROM, b"orders"),)):
         assert json.loads(viewer.decode_value(record, "auto").as_text()) == SHOWN
     assert viewer.decode_value(record_of(ORDER, "other"), "auto").format == "hex"
     assert "unknown fields" in viewer.decode_value(record_of(ORDER + UNKNOWN), "auto").note
-    download = JsonLinesFile(viewer, "auto").encode_line
     for value in ORDER, ORDER + UNKNOWN:
-        assert json.loads(download(record_of(value))) == json.loads(*printed(order, "json", value))
+        assert json_records.decode(ExactFile(viewer, "auto").encode_line(record_of(value))).value == value
+        view = json.loads(DecodedFile(viewer, "auto").encode_line(record_of(value)))
+        assert (view["value"], "unknown_fields" in view) == (SHOWN, value != ORDER)
 
 
 @pytest.mark.parametrize("rule", [MaskingRule("orders", fields=["card"]), MaskingRule("orders", patterns=["4111"])])

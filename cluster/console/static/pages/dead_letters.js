@@ -1,5 +1,5 @@
 // The records that handlers have given up: all groups that have any, or those of one group.
-import { Ago, Badge, Card, Choice, Empty, Loaded, Page } from "../ui/components.js";
+import { Ago, Badge, Card, Choice, Loaded, Page } from "../ui/components.js";
 import { commandLine, number, plural } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
@@ -36,7 +36,8 @@ const COLUMNS = [
 ];
 
 function Overview() {
-  const empty = (coverage) => html`<${Empty} title="There are no open dead letters." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
+  const empty = (coverage) => html`<${parts.NoFailures} title="There are no open dead letters." coverage=${coverage} command="ottla new my-app"
+    needed="each group's topic GROUP.dead-letters">
     The handlers of an ottla.App give up on a record after its last attempt. It then waits here until somebody redrives or discards it.
   <//>`;
   return html`<${Page} title="Dead letters" subtitle="Records that handlers have given up on. Choose a group to inspect, edit and redrive them.">
@@ -58,10 +59,10 @@ function Paging({ list: { rows, matching, next_start }, start }) {
   </div>`;
 }
 
-/** A discard must not include dead letters that arrive while the user reads the question. */
+/** A decision must not include dead letters that arrive while the user reads the question. */
 function DecideAll({ group, verdict, onClose, ...shown }) {
   const [{ list: { matching, last_number }, filter }] = useState(shown);
-  const selection = verdict === "discard" ? { ...filter, up_to: last_number } : filter;
+  const selection = { ...filter, up_to: last_number };
   const subject = plural(matching, "dead letter") + parts.describeFilter(filter);
   return html`<${Decision} group=${group} verdict=${verdict} selection=${selection} subject=${subject} onClose=${onClose} />`;
 }
@@ -72,13 +73,14 @@ function OfGroup({ group }) {
   const result = parts.useLatest(useLive(withQuery(path`/groups/${group}/dead-letters`, { ...filter, status, start })));
   const [verdict, setVerdict] = useState();
   const list = result.data;
-  const mayWrite = useRights({ topic: list?.log_topic })("Produce");
+  const logs = list ? [list.log_topic, ...list.retry_logs] : [];
+  const mayDecide = parts.mayDecide(useRights({ topic: logs }), logs);
   const which = list && parts.describeCount(list.matching, filter);
-  const actions = mayWrite && status === "waiting" && list?.matching > 0 && html`
+  const actions = mayDecide && status === "waiting" && list?.matching > 0 && !list.coverage.skipped && html`
     <button type="button" class="danger" disabled=${!result.isCurrent} onClick=${() => setVerdict("discard")}>Discard ${which}</button>
     <button type="button" class="primary" disabled=${!result.isCurrent} onClick=${() => setVerdict("redrive")}>Redrive ${which}</button>`;
-  const empty = html`<${Empty} title="There is no ${status} dead letter${parts.describeFilter(filter)}${start ? " on this page" : ""}."
-    unknown=${list && parts.isPartial(list.coverage)} />`;
+  const empty = list && html`<${parts.NoFailures} title="There is no ${status} dead letter${parts.describeFilter(filter)}${start ? " on this page" : ""}."
+    coverage=${list.coverage} topic=${list.log_topic} needed="the topic ${list.log_topic}" />`;
   return html`<${parts.GroupFailuresPage} group=${group} kind="Dead letters" other=${{ label: "Group's retries", href: "/retries" }} actions=${actions}>
     <${Loaded} result=${result}>
       ${() => html`<${parts.Filters} list=${list}>
@@ -88,7 +90,7 @@ function OfGroup({ group }) {
         <${Paging} list=${list} start=${start} />
         <${Card} flush><${Table} label="Dead letters" columns=${COLUMNS} rows=${list.rows} rowKey=${(row) => row.number} fixed empty=${empty} /><//>
         ${verdict && html`<${DecideAll} group=${group} verdict=${verdict} list=${list} filter=${filter} onClose=${() => setVerdict()} />`}
-        ${chosen && html`<${DeadLetterDetails} key=${chosen} group=${group} chosen=${chosen} mayWrite=${mayWrite} onClose=${() => setQuery({ number: "" })} />`}`}
+        ${chosen && html`<${DeadLetterDetails} key=${chosen} group=${group} chosen=${chosen} onClose=${() => setQuery({ number: "" })} />`}`}
     <//>
   <//>`;
 }

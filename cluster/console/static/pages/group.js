@@ -32,6 +32,12 @@ function nextRecord({ topic, partition, committed_offset, log_start_offset, next
   return recordUrl(topic, partition, Math.max(committed_offset, log_start_offset ?? 0, next_record_offset ?? 0));
 }
 
+/** Without a commit, a member is at the first record, unless its auto.offset.reset is latest. */
+function NextRecordLink({ row }) {
+  const isAtFirst = row.committed_offset === null && row.high_watermark > Math.max(row.log_start_offset, row.next_record_offset);
+  return (row.lag > 0 || isAtFirst) && html`<a href=${nextRecord(row)}>${isAtFirst ? "First" : "Next"} record</a>`;
+}
+
 /** Returns ascending numbers as "0–3, 7". */
 function ranges(numbers) {
   const isInner = (index) => numbers[index - 1] === numbers[index] - 1 && numbers[index + 1] === numbers[index] + 1;
@@ -59,7 +65,7 @@ const PARTITION_COLUMNS = [
   { key: "committed_ms", label: "Last commit", ...figure, width: "136px", cell: (row) => html`<${Ago} ms=${row.committed_ms} />` },
   { key: "lag", label: "Lag", ...figure, optional: false, width: "96px" },
   { key: "lag_s", label: "Behind by", ...figure, width: "110px", value: behindMs, cell: (row) => duration(behindMs(row)) },
-  { key: "next", numeric: true, width: "110px", cell: (row) => row.lag > 0 && html`<a href=${nextRecord(row)}>Next record</a>` },
+  { key: "next", numeric: true, width: "110px", cell: (row) => html`<${NextRecordLink} row=${row} />` },
 ];
 /** Several members of a share group read a partition, and they commit nothing. */
 const SHARE_COLUMNS = PARTITION_COLUMNS.filter(({ key }) => !["member_id", "committed_ms"].includes(key))
@@ -134,13 +140,15 @@ function History({ group, summary }) {
 }
 
 function Actions({ group, diagnosis }) {
-  const may = useRights({ group });
+  const topics = [...new Set(diagnosis.positions.map((each) => each.topic))];
+  const may = useRights({ group, topic: topics });
+  const mayForSome = (name) => (topics.length ? topics.some((each) => may(name, [each])) : may(name));
   const hasOffsets = diagnosis.positions.some((each) => each.committed_offset !== null);
   const button = (label, View, style) => html`<${DialogButton} label=${label} class=${style}>
     ${(close) => html`<${View} group=${group} diagnosis=${diagnosis} onClose=${close} />`}
   <//>`;
-  return html`${hasOffsets && may("OffsetCommit") && button("Reset offsets", ResetOffsets)}
-    ${hasOffsets && may("OffsetDelete") && button("Delete offsets", DeleteOffsets)}
+  return html`${mayForSome("OffsetCommit") && button("Reset offsets", ResetOffsets)}
+    ${hasOffsets && mayForSome("OffsetDelete") && button("Delete offsets", DeleteOffsets)}
     ${may("DeleteGroups") && button("Delete", DeleteGroup, "danger")}`;
 }
 

@@ -4,9 +4,9 @@ import { Card, Choice, Empty, Failure, Meter, Notice, TopicPage } from "../ui/co
 import { DialogButton } from "../ui/dialog.js";
 import { commandLine, dateTime, number, plural, sentence } from "../ui/format.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
-import { html, loadStyles, useEffect, useMemo, useRef, useStore } from "../ui/preact.js";
+import { html, loadStyles, useEffect, useMemo, useRef, useState, useStore } from "../ui/preact.js";
 import { PayloadPreview, visible } from "../ui/record.js";
-import { useRights } from "../ui/session.js";
+import { arrival, useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { DownloadDialog, ProduceDialog } from "./messages_dialogs.js";
 import { MessageList, ROWS_MAX } from "./messages_list.js";
@@ -15,6 +15,8 @@ import { CONDITIONS, SearchForm } from "./messages_search.js";
 
 await loadStyles(import.meta.url);
 
+const TAIL_LABELS = { connecting: "Connecting", connected: "Live", disconnected: "Not connected", ended: "Stopped" };
+
 /** A search that has only a beginning continues from there. */
 function orderOf(query) {
   const hasOnlyStart = (query.from_ms || query.from_offset) && !query.to_ms && !query.to_offset;
@@ -22,7 +24,7 @@ function orderOf(query) {
 }
 
 function useMessageList(topic, query) {
-  const selection = { ...Object.fromEntries(CONDITIONS.map((name) => [name, query[name]])), format: query.format, order: orderOf(query) };
+  const selection = { ...Object.fromEntries(CONDITIONS.map((name) => [name, query[name]])), order: orderOf(query) };
   const list = useMemo(() => new MessageList(path`/topics/${topic}/messages`, selection), [topic, JSON.stringify(selection)]);
   useEffect(() => {
     list.search();
@@ -35,7 +37,7 @@ function useMessageList(topic, query) {
 }
 
 function Progress({ list, state, isLive, hasConditions }) {
-  const { rows, last, isSearching, isCancelled, received } = state;
+  const { rows, last, isSearching, isCancelled, received, tail } = state;
   if (isSearching) {
     return html`<div class="row search-progress">
       <${Meter} progress label="Search" value=${last ? last.read / last.total : 0} />
@@ -46,29 +48,48 @@ function Progress({ list, state, isLive, hasConditions }) {
   if (!last) return html`<span class="muted">${isCancelled && "Cancelled."}</span>`;
   if (received || isLive) {
     return html`<span class="muted list-status">
-      <i class=${isLive ? "live-dot on" : "live-dot"} />${isLive ? "Live" : "Paused"}: ${plural(received, "new record")}
+      <i class=${isLive && tail === "connected" ? "live-dot on" : "live-dot"} />${isLive ? TAIL_LABELS[tail] : "Paused"}: ${plural(received, "new record")}
     </span>`;
   }
-  const searched = `${plural(rows.length, "match", "matches")} in ${number(last.read)}${last.positions ? ` of ${number(last.total)}` : ""}`;
   return html`<span class="muted list-status" role="status">
-    ${isCancelled && "Cancelled: "}${hasConditions ? `${searched} ${last.total === 1 ? "record" : "records"}` : `${number(rows.length)} of ${plural(last.total, "record")}`}
+    ${isCancelled && "Cancelled: "}${hasConditions ? describeMatches(state) : `${number(rows.length)} of ${plural(last.total, "record")}`}
   </span>`;
 }
 
-function Remarks({ state: { last, problems, skipped, error, isSearching }, query, setQuery }) {
-  const readsOnePartition = query.key && !query.partitions && !query.all_partitions && last?.partition_count > 1;
+function describeMatches({ rows, last: { positions, read, total }, isCancelled, error }) {
+  const matches = plural(rows.length, "match", "matches");
+  if (!positions) return `${matches} in ${plural(total, "record")}`;
+  const searched = `in ${number(read)} of ${plural(total, "record")}`;
+  if (isCancelled || error || !rows.length) return `${matches} ${searched}`;
+  return read < total ? `The first ${matches}, ${searched}; there may be more` : `The first ${matches}; there are more`;
+}
+
+/** Another node has sent the user to this tail, which cannot know what the page there had shown. */
+function useRestartedTail(list) {
+  const [first] = useState(list);
+  return arrival.has("from") && first === list && new URL(performance.getEntriesByType("navigation")[0].name).pathname === location.pathname;
+}
+
+const endsBeforeItBegins = (query) => ["ms", "offset"].some((unit) => Number(query[`to_${unit}`] ?? Infinity) < Number(query[`from_${unit}`]));
+
+function Remarks({ state: { last, problems, skipped, error, isSearching }, query, setQuery, hasRestarted }) {
+  const partition = last?.partitions.length > 1 ? last.key_partition : null;
   return html`<${Failure} error=${error} />
-    ${readsOnePartition && !isSearching &&
-    html`<${Notice} tone="neutral" actions=${html`<button type="button" class="small" onClick=${() => setQuery({ all_partitions: true })}>Search all partitions</button>`}>
-      Java's and Ottla's producers put this key into partition ${last.partitions[0]}, so only that one was read. librdkafka and
-      confluent-kafka choose another partition by default.
+    ${hasRestarted && query.live &&
+    html`<${Notice} tone="warning">
+      The live tail has restarted here, because node ${arrival.get("from")} no longer answers. The list begins again with the newest
+      records, and does not count those of the gap as new.
+    <//>`}
+    ${endsBeforeItBegins(query) && html`<${Notice} tone="warning">The range ends before it begins: swap its From and To.<//>`}
+    ${partition !== null && isSearching &&
+    html`<${Notice} tone="neutral" actions=${html`<button type="button" class="small" onClick=${() => setQuery({ partitions: partition })}>Search only that one</button>`}>
+      Java's and Ottla's producers now put this key into partition ${partition}. Older records, and those of librdkafka, may be in others.
     <//>`}
     ${skipped > 0 &&
     html`<${Notice} tone="warning">Skipped ${plural(skipped, "record")}: more have arrived than the page can show. A search reads all of them.<//>`}
-    ${problems?.filter_failures > 0 &&
-    html`<${Notice} tone="neutral">
-      Skipped ${plural(problems.filter_failures, "record")} for which the filter could not be evaluated: ${visible(sentence(problems.filter_reason))}
-    <//>`}
+    ${Object.entries(problems?.filter_failures ?? {}).map(([reason, count]) => html`<${Notice} tone="neutral">
+      Skipped ${plural(count, "record")} for which the filter could not be evaluated: ${visible(sentence(reason))}
+    <//>`)}
     ${problems?.unreadable > 0 &&
     html`<${Notice} tone="warning">${plural(problems.unreadable, "record")} cannot be read: ${sentence(problems.unreadable_reason)}<//>`}`;
 }
@@ -119,6 +140,7 @@ function ListActions({ list, state, query, setQuery }) {
 export default function Messages({ topic }) {
   const [query, setQuery] = useQuery();
   const [list, state] = useMessageList(topic, query);
+  const hasRestarted = useRestartedTail(list);
   const mayProduce = useRights({ topic })("Produce");
   const hasConditions = CONDITIONS.some((name) => query[name]);
   const isLive = Boolean(query.live);
@@ -139,7 +161,7 @@ export default function Messages({ topic }) {
           <${Progress} list=${list} state=${state} isLive=${isLive} hasConditions=${hasConditions} />
           <div class="row"><${ListActions} list=${list} state=${state} query=${query} setQuery=${setQuery} /></div>
         </div>
-        <${Remarks} state=${state} query=${query} setQuery=${setQuery} />
+        <${Remarks} state=${state} query=${query} setQuery=${setQuery} hasRestarted=${hasRestarted} />
         <${RecordTable} topic=${topic} list=${list} state=${state} query=${query}
           empty=${html`<${NoRecords} topic=${topic} state=${state} hasConditions=${hasConditions} isLive=${isLive} />`} />
         ${hasMore && html`<div class="list-foot">
@@ -148,7 +170,7 @@ export default function Messages({ topic }) {
             : html`<span class="muted">The list is full. Narrow the search, or download its records.</span>`}
         </div>`}
       <//>
-      ${isOpen && html`<${RecordPanel} topic=${topic} mayProduce=${mayProduce} onSent=${showSent} />`}
+      ${isOpen && html`<${RecordPanel} key="${query.partition}:${query.offset}" topic=${topic} mayProduce=${mayProduce} onSent=${showSent} />`}
     </div>
   <//>`;
 }

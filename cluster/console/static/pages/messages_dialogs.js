@@ -14,6 +14,8 @@ export function isEditable({ key, value, headers, header_count, is_masked }) {
   return (
     !is_masked &&
     isOneLine(key, ["text", "null"]) &&
+    (key.format === "null" || key.text !== "") &&
+    !value.text.includes("\r") &&
     isWhole(value, ["json", "protobuf", "text", "hex", "null"]) &&
     headers.length === header_count &&
     headers.every((each) => isOneLine(each.value, ["text"]) && !/[=\r\n]/.test(each.name))
@@ -59,14 +61,19 @@ export function ProduceDialog({ topic, original, onSent, onClose }) {
 
 /** The browser saves the file while the node makes it. */
 export function DownloadDialog({ url, selection, onClose }) {
+  const [format, setFormat] = useState("jsonl");
+  // An import must get the records of a key in their order.
+  const order = format === "jsonl" ? "oldest" : selection.order;
   function download(values) {
-    Object.assign(document.createElement("a"), { href: withQuery(url, { ...selection, ...values }), download: "" }).click();
+    Object.assign(document.createElement("a"), { href: withQuery(url, { ...selection, ...values, order }), download: "" }).click();
   }
   return html`<${FormDialog} title="Download records" submit="Download" onSubmit=${download} onClose=${onClose}>
-    <p>The file contains the records that match the search, ${selection.order} first, including those that the list does not show yet.</p>
+    <p>The file contains the records that match the search, ${order} first, including those that the list does not show yet.</p>
     <div class="fields">
-      <${Field} as="select" name="file_format" label="File">
-        <option value="jsonl">JSON lines</option><option value="csv">CSV</option>
+      <${Field} as="select" name="file_format" label="File" onChange=${(event) => setFormat(event.target.value)}>
+        <option value="jsonl">Exact records, for ottla produce --records</option>
+        <option value="decoded">A view: decoded JSON lines</option>
+        <option value="csv">A view: CSV</option>
       <//>
       <${Field} name="limit" label="At most" type="number" required min="1" max="1000000" defaultValue="100000" />
     </div>

@@ -5,7 +5,11 @@ import { Store } from "../ui/preact.js";
 
 export const ROWS_MAX = 2000;
 const RECONNECT_MS = 2000;
-const EMPTY = { rows: [], held: 0, received: 0, skipped: 0, isSearching: true };
+/** A tail sends four events a second. */
+const SILENCE_MS = 5000;
+const GIVE_UP_MS = 30_000;
+const EMPTY = { rows: [], held: 0, received: 0, skipped: 0, isSearching: true, tail: "connecting" };
+const hasProblems = (problems) => problems.unreadable > 0 || Object.keys(problems.filter_failures).length > 0;
 
 /** A tail that catches up reads its partitions at different speeds, so its events overlap in time. */
 const newestFirst = (records) => records.sort((one, other) => other.timestamp_ms - one.timestamp_ms);
@@ -13,7 +17,7 @@ const newestFirst = (records) => records.sort((one, other) => other.timestamp_ms
 /**
  * The records of one selection. Its `state` has: `last`, the latest event of the search; `received` and `skipped`,
  * counts of the tail; `held`, the new records that wait while the user has scrolled; `isTrimmed`, whether the tail has
- * pushed out rows.
+ * pushed out rows; `tail`, one of connecting, connected, disconnected and ended.
  */
 export class MessageList {
   state = new Store(EMPTY);
@@ -41,8 +45,10 @@ export class MessageList {
       for await (const event of stream("GET", url, null, signal)) {
         if (signal.aborted) return;
         this.#tailPositions ??= event.ends;
-        const last = before ? { ...before, positions: event.positions, read: before.total - (event.total - event.read) } : event;
-        this.#change({ rows: [...this.state.value.rows, ...event.records], last, problems: event.problems });
+        // A further page reads again what the one before has read beyond its last match.
+        const last = before ? { ...before, positions: event.positions, read: Math.max(before.read, before.total - (event.total - event.read)) } : event;
+        const { rows, problems } = this.state.value;
+        this.#change({ rows: [...rows, ...event.records], last, problems: hasProblems(event.problems) ? event.problems : problems });
       }
       this.#change({ isSearching: false });
     } catch (error) {
@@ -71,34 +77,54 @@ export class MessageList {
   /** Adds new records at the top, from where the search or the previous tail has ended. Returns a function that stops. */
   follow() {
     const abort = new AbortController();
+    this.#change({ tail: "connecting" });
     this.#runTail(abort.signal);
     return () => abort.abort();
   }
 
   async #runTail(signal) {
     while (!signal.aborted) {
-      const url = withQuery(`${this.base}/tail`, { ...this.selection, positions: this.#tailPositions });
-      try {
-        for await (const event of stream("GET", url, null, signal)) if (!signal.aborted) this.#addNew(event);
-      } catch (error) {
-        if (signal.aborted) return;
-        this.#change({ error });
-        if (!(error instanceof ApiError)) throw error;
-        // A filter may be what has ended the worker.
-        if ((error.status && error.status !== 503) || this.selection.filter) return;
-      }
+      const error = await this.#readTail(signal);
+      if (signal.aborted) return;
+      // With 503, a filter may be what has ended the worker.
+      const isFinal = error?.status && (error.status !== 503 || this.selection.filter);
+      this.#change({ error, tail: isFinal ? "ended" : "disconnected" });
+      if (isFinal) return;
       await new Promise((done) => setTimeout(done, RECONNECT_MS));
+    }
+  }
+
+  /** Reads one stream until it ends or falls silent. Returns its ApiError, if any. */
+  async #readTail(signal) {
+    const url = withQuery(`${this.base}/tail`, { ...this.selection, positions: this.#tailPositions });
+    const silence = new AbortController();
+    let timers = [];
+    const watch = () => {
+      timers.forEach(clearTimeout);
+      timers = [setTimeout(() => this.#change({ tail: "disconnected" }), SILENCE_MS), setTimeout(() => silence.abort(), GIVE_UP_MS)];
+    };
+    try {
+      watch();
+      for await (const event of stream("GET", url, null, AbortSignal.any([signal, silence.signal]))) {
+        if (signal.aborted) break;
+        watch();
+        this.#addNew(event);
+      }
+    } catch (error) {
+      if (error instanceof ApiError) return error;
+      if (!signal.aborted && !silence.signal.aborted) throw error;
+    } finally {
+      timers.forEach(clearTimeout);
     }
   }
 
   #addNew({ records, skipped, positions, problems }) {
     const old = this.state.value;
     this.#tailPositions = positions;
-    const hasProblems = problems.unreadable || problems.filter_failures;
-    if (!records.length && !skipped && !hasProblems && !old.error) return;
+    if (!records.length && !skipped && !hasProblems(problems) && !old.error && old.tail === "connected") return;
     this.#heldRows = [...records.reverse(), ...this.#heldRows].slice(0, ROWS_MAX);
     const counts = { held: old.held + records.length, received: old.received + records.length, skipped: old.skipped + skipped };
-    this.#change({ ...counts, error: null, problems: hasProblems ? problems : old.problems });
+    this.#change({ ...counts, error: null, tail: "connected", problems: hasProblems(problems) ? problems : old.problems });
     this.holdRows(this.#isHolding);
   }
 

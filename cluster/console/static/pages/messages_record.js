@@ -4,7 +4,7 @@ import { Badge, CopyButton, Loaded } from "../ui/components.js";
 import { DialogButton, FormDialog, toast } from "../ui/dialog.js";
 import { dateTime } from "../ui/format.js";
 import { path, recordUrl, useQuery, withQuery } from "../ui/location.js";
-import { html, PREFIX, useEffect, useRef } from "../ui/preact.js";
+import { html, PREFIX, useEffect, useRef, useState } from "../ui/preact.js";
 import { RecordDetails } from "../ui/record.js";
 import { isEditable, ProduceDialog } from "./messages_dialogs.js";
 import { FORMATS } from "./messages_search.js";
@@ -37,15 +37,16 @@ function SendAgain({ topic, record, address, onSent }) {
 }
 
 export function RecordPanel({ topic, mayProduce, onSent }) {
-  const [{ partition, offset, format }, setQuery] = useQuery();
+  const [{ partition, offset }, setQuery] = useQuery();
+  const [format, setFormat] = useState("");
   const address = path`/topics/${topic}/messages/${partition}/${offset}`;
   const result = useRequest(withQuery(address, { format }));
   const panel = useRef();
   useEffect(() => panel.current.focus(), [address]);
   const close = () => setQuery({ partition: "", offset: "" });
   const link = location.origin + PREFIX + recordUrl(topic, partition, offset);
-  const formats = html`<select aria-label="Format of values" onChange=${(event) => setQuery({ format: event.target.value })}>
-    ${FORMATS.map(([value, label]) => html`<option value=${value} selected=${value === (format ?? "")}>${label}</option>`)}
+  const formats = html`<select aria-label="Format of values" onChange=${(event) => setFormat(event.target.value)}>
+    ${FORMATS.map(([value, label]) => html`<option value=${value} selected=${value === format}>${label}</option>`)}
   </select>`;
   return html`<section class="card record-panel" aria-label="Record" tabindex="-1" ref=${panel}
     onKeyDown=${(event) => event.key === "Escape" && !event.target.closest("dialog") && close()}>

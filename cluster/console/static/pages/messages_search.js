@@ -5,7 +5,7 @@ import { useQuery } from "../ui/location.js";
 import { html, useState, useStore } from "../ui/preact.js";
 
 const FURTHER = ["filter", "header", "from_ms", "to_ms", "from_offset", "to_offset"];
-export const CONDITIONS = ["text", "key", "all_partitions", "partitions", ...FURTHER];
+export const CONDITIONS = ["text", "key", "partitions", ...FURTHER];
 export const FORMATS = [["", "Detect"], ["json", "JSON"], ["registry", "Schema registry"], ["msgpack", "MessagePack"], ["text", "Text"], ["hex", "Bytes"]];
 
 const timeText = (ms) => (ms ? dateTime(Number(ms)).replace(" ", "T") : "");
@@ -41,7 +41,7 @@ export function SearchForm({ partitionCount = 0, onRepeat }) {
     // The fields have whole seconds, and the last second belongs to the range.
     if (values.from_ms) values.from_ms = parseDateTime(values.from_ms);
     if (values.to_ms) values.to_ms = parseDateTime(values.to_ms) + 999;
-    apply({ ...values, all_partitions: values.key && query.all_partitions });
+    apply(values);
   }
   const count = Math.max(partitionCount, Number(query.partitions ?? -1) + 1);
   const partitions = Array.from({ length: Math.min(count, 10_000) }, (_, index) => `${index}`);

@@ -1,6 +1,6 @@
 // The records that wait for a retry: all groups that have any, or those of one group by key.
 import { request, useRequest } from "../ui/api.js";
-import { Ago, Badge, Card, Empty, Facts, Loaded, Notice, Page } from "../ui/components.js";
+import { Ago, Badge, Card, Facts, Loaded, Notice, Page } from "../ui/components.js";
 import { ActionButton, Dialog, FormDialog, toast } from "../ui/dialog.js";
 import { commandLine, number, plural } from "../ui/format.js";
 import { now, useLive } from "../ui/live.js";
@@ -35,7 +35,8 @@ const GROUP_COLUMNS = [
 ];
 
 function Overview() {
-  const empty = (coverage) => html`<${Empty} title="No record is waiting for a retry." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
+  const empty = (coverage) => html`<${parts.NoFailures} title="No record is waiting for a retry." coverage=${coverage} command="ottla new my-app"
+    needed="each group's topics GROUP.TOPIC.retry-log">
     When a handler of an ottla.App fails, the record waits here with the later records of its key, and all other keys continue.
   <//>`;
   return html`<${Page} title="Retries" subtitle="Records that a handler failed to process and that will be retried. Choose a group to see its keys.">
@@ -100,21 +101,23 @@ function OfGroup({ group }) {
   const result = parts.useLatest(useLive(withQuery(path`/groups/${group}/retries`, filter)));
   const [givenUp, setGivenUp] = useState();
   const list = result.data;
-  const mayWrite = useRights({ topic: list?.log_topics[0] })("Produce");
+  const may = useRights({ topic: list?.log_topics });
   const words = parts.describeFilter(filter);
   const closeDetails = () => setQuery({ record: "" });
   function askToGiveUp(selection, subject) {
     closeDetails();
     setGivenUp({ selection, subject });
   }
-  const actionsOf = mayWrite && ((row, size) => html`
+  const actionsOf = list?.log_topics.some((log) => parts.mayDecide(may, [log])) && ((row, size) => parts.mayDecide(may, [row.log_topic]) && html`
     <${ActionButton} class=${size ?? "primary"} action=${() => retryNow(group, positionOf(row)).then(closeDetails)}>Retry now<//>
     <button type="button" class=${size} onClick=${() => askToGiveUp(positionOf(row), `offset ${row.offset} of ${row.topic}-${row.partition}`)}>Give up</button>`);
   const which = list && parts.describeCount(list.matching, filter);
-  const actions = mayWrite && list?.matching > 0 && html`
+  // Records that fail while the user reads the count or the question are left out.
+  const counted = list && { ...filter, failed_up_to_ms: list.last_failed_ms, at_most: list.matching };
+  const actions = list?.matching > 0 && !list.coverage.skipped && parts.mayDecide(may, list.log_topics) && html`
     <button type="button" class="danger" disabled=${!result.isCurrent}
-      onClick=${() => askToGiveUp(filter, plural(list.matching, "record") + words)}>Give up ${which}</button>
-    <${ActionButton} class="primary" disabled=${!result.isCurrent} action=${() => retryNow(group, filter)}>Retry ${which} now<//>`;
+      onClick=${() => askToGiveUp(counted, plural(list.matching, "record") + words)}>Give up ${which}</button>
+    <${ActionButton} class="primary" disabled=${!result.isCurrent} action=${() => retryNow(group, counted)}>Retry ${which} now<//>`;
   return html`<${parts.GroupFailuresPage} group=${group} kind="Retries" other=${{ label: "Group's dead letters", href: "/dead-letters" }} actions=${actions}>
     <${Loaded} result=${result}>
       ${({ rows, matching, coverage }) => html`<${parts.Filters} list=${list} />
@@ -127,7 +130,7 @@ function OfGroup({ group }) {
         ${rows.length < matching && html`<p class="muted">These are the ${number(rows.length)} of ${number(matching)} keys that have waited longest.</p>`}
         <${Card} flush>
           <${Table} label="Retries" columns=${columnsOf(actionsOf)} rows=${rows} rowKey=${nameOf} fixed
-            empty=${html`<${Empty} title="No record${words} is waiting for a retry." unknown=${parts.isPartial(coverage)} />`} />
+            empty=${html`<${parts.NoFailures} title="No record${words} is waiting for a retry." coverage=${coverage} needed="the group's retry logs" />`} />
         <//>
         ${chosen && html`<${Details} key=${chosen} group=${group} chosen=${chosen} actionsOf=${actionsOf} onClose=${closeDetails} />`}`}
     <//>

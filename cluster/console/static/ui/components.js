@@ -166,10 +166,10 @@ export function Choice({ label, options, value, onChange }) {
 }
 
 /** A text field that is kept in a parameter of the URL. The key / puts the cursor into it. */
-export function Search({ label, name = "q" }) {
+export function Search({ label, name = "q", resets = {} }) {
   const [query, setQuery] = useQuery();
   return html`<input type="search" class="search" data-search aria-label=${label} placeholder=${label}
-    value=${query[name] ?? ""} onInput=${(event) => setQuery({ [name]: event.target.value })} />`;
+    value=${query[name] ?? ""} onInput=${(event) => setQuery({ ...resets, [name]: event.target.value })} />`;
 }
 
 /** A field of a form. `as` is "input", "select" or "textarea"; other properties go to that element. */

@@ -7,6 +7,7 @@ import { PREFIX, Store, useStore } from "./preact.js";
 const PROBE_MS = 10_000;
 const HEAD_START_MS = 1000;
 const RIGHTS_MS = 10_000;
+const TOPICS_MAX = 25;
 
 /** The response of GET /session, or null before a login. */
 export const session = new Store(null);
@@ -20,10 +21,13 @@ export function useSession() {
   return useStore(session);
 }
 
-/** Returns a function that says whether the user may send a request, such as "DeleteTopics", for a topic or group. */
+/**
+ * Returns a function that says whether the user may send a request, such as "DeleteTopics", for a topic or group; it is
+ * undefined until that is known. `topic` may be a list. The function then answers for all of it, or for the topics given.
+ */
 export function useRights({ topic, group } = {}) {
-  const { data } = useRequest(withQuery("/rights", { topic, group }), { everyMs: RIGHTS_MS });
-  return (name) => data?.allowed.includes(name) ?? false;
+  const { data } = useRequest(withQuery("/rights", { topic: [topic].flat().slice(0, TOPICS_MAX), group }), { everyMs: RIGHTS_MS });
+  return (name, topics = []) => data && (topics.length ? topics.map((each) => data.by_topic[each] ?? data.allowed) : [data.allowed]).every((names) => names.includes(name));
 }
 
 /** Gets the session, or continues that of another node. Throws ApiError. */

@@ -6,7 +6,8 @@ import { number, plural } from "../../ui/format.js";
 import { path } from "../../ui/location.js";
 import { html, useEffect, useMemo, useState } from "../../ui/preact.js";
 import { RecordDetails } from "../../ui/record.js";
-import { changedUrl, Position } from "./parts.js";
+import { useRights } from "../../ui/session.js";
+import { changedUrl, mayDecide, Position } from "./parts.js";
 
 const VERDICTS = {
   redrive: {
@@ -68,7 +69,7 @@ function Content({ detail: { row, record, traceback, earlier_of_key }, children 
     ["Given up", html`<${Ago} ms=${row.given_up_ms} />, after ${plural(row.attempts, "attempt")}`],
     ["Read from", html`<${Position} ...${row} />`],
   ];
-  const ofKey = changedUrl({ key: row.key.text, exception: "", number: "", start: "" });
+  const ofKey = changedUrl({ key: row.key.text, exception: "", exception_name: "", number: "", start: "" });
   return html`<div class="stack">
     <${Facts} items=${facts} />
     ${earlier_of_key > 0 && row.status === "waiting" &&
@@ -82,10 +83,11 @@ function Content({ detail: { row, record, traceback, earlier_of_key }, children 
   </div>`;
 }
 
-/** mayWrite: whether the user may change the group's dead letters. */
-export function DeadLetterDetails({ group, chosen, mayWrite, onClose }) {
+export function DeadLetterDetails({ group, chosen, onClose }) {
   const address = path`/groups/${group}/dead-letters/${chosen}`;
   const result = useRequest(address);
+  const logs = result.data ? [result.data.log_topic, result.data.retry_log] : [];
+  const may = useRights({ topic: logs });
   const [view, setView] = useState("details");
   const back = () => setView("details");
   const selection = { numbers: [chosen] };
@@ -96,11 +98,11 @@ export function DeadLetterDetails({ group, chosen, mayWrite, onClose }) {
   return html`<${Dialog} title="Dead letter ${chosen} of ${group}" wide onClose=${onClose}>
     <${Loaded} result=${result}>
       ${(detail) => html`<${Content} detail=${detail}>
-        ${mayWrite && detail.row.status === "waiting" &&
+        ${may("Produce", [detail.log_topic]) && detail.row.status === "waiting" &&
         html`<div class="row">
-          <${ActionButton} class="primary" action=${() => decide(group, "redrive", selection).then(onClose)}>Redrive<//>
+          ${mayDecide(may, logs) && html`<${ActionButton} class="primary" action=${() => decide(group, "redrive", selection).then(onClose)}>Redrive<//>`}
           ${detail.is_editable && html`<button type="button" onClick=${() => setView("edit")}>Edit</button>`}
-          <button type="button" class="danger" onClick=${() => setView("discard")}>Discard</button>
+          ${mayDecide(may, logs) && html`<button type="button" class="danger" onClick=${() => setView("discard")}>Discard</button>`}
         </div>`}
       <//>`}
     <//>

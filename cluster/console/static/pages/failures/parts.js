@@ -1,11 +1,13 @@
 // What the pages of retries and of dead letters have in common.
-import { Notice, Page, Prose, Search } from "../../ui/components.js";
+import { Empty, Notice, Page, Prose, Search } from "../../ui/components.js";
 import { number, plural, sentence } from "../../ui/format.js";
 import { currentUrl, path, recordUrl, useQuery, withQuery } from "../../ui/location.js";
 import { html, useEffect, useState } from "../../ui/preact.js";
 import { visible } from "../../ui/record.js";
+import { useRights } from "../../ui/session.js";
 
 const TYPING_MS = 250;
+const FIRST_PAGE = { start: "" };
 
 /** Returns the name of an exception without its module. */
 export const shortName = (exception) => exception.split(".").at(-1);
@@ -17,12 +19,13 @@ export function changedUrl(changes) {
 
 /** Returns the filter in the URL, after the user has paused typing. */
 export function useFilter() {
-  const [{ topic, key, exception }] = useQuery();
-  const [filter, setFilter] = useState({ topic, key, exception });
+  const [{ topic, key, exception, exception_name }] = useQuery();
+  const typed = { topic, key, exception, exception_name };
+  const [filter, setFilter] = useState(typed);
   useEffect(() => {
-    const timer = setTimeout(setFilter, TYPING_MS, { topic, key, exception });
+    const timer = setTimeout(setFilter, TYPING_MS, typed);
     return () => clearTimeout(timer);
-  }, [topic, key, exception]);
+  }, Object.values(typed));
   return filter;
 }
 
@@ -34,8 +37,9 @@ export function useLatest(result) {
 }
 
 /** Returns the words for a filter, such as " with the key anna". */
-export function describeFilter({ topic, key, exception }) {
-  return [topic && ` from ${topic}`, key && ` with the key ${key}`, exception && ` whose exception contains "${exception}"`].filter(Boolean).join("");
+export function describeFilter({ topic, key, exception, exception_name }) {
+  const causes = [exception_name && ` that failed with ${shortName(exception_name)}`, exception && ` whose exception contains "${exception}"`];
+  return [topic && ` from ${topic}`, key && ` with the key ${key}`, ...causes].filter(Boolean).join("");
 }
 
 /** Returns "all 15" or "3 matching", for a button. */
@@ -51,23 +55,37 @@ export function GroupFailuresPage({ group, kind, other, actions, children }) {
 
 /** list: a response with the counts of topics and exceptions. */
 export function Filters({ list, children }) {
-  const [{ topic = "", exception }, setQuery] = useQuery();
+  const [{ topic = "", exception_name }, setQuery] = useQuery();
   const topics = new Set([...list.topics.map((each) => each.name), topic].filter(Boolean));
   return html`<div class="row">
-      <${Search} label="Key (exact)" name="key" />
-      <${Search} label="Exception or message" name="exception" />
-      <select aria-label="Topic" value=${topic} onChange=${(event) => setQuery({ topic: event.target.value })}>
+      <${Search} label="Key (exact)" name="key" resets=${FIRST_PAGE} />
+      <${Search} label="Exception or message" name="exception" resets=${FIRST_PAGE} />
+      <select aria-label="Topic" value=${topic} onChange=${(event) => setQuery({ ...FIRST_PAGE, topic: event.target.value })}>
         <option value="">All topics</option>
         ${[...topics].map((each) => html`<option>${each}</option>`)}
       </select>
       ${children}
     </div>
-    ${!exception && list.exceptions.length > 1 &&
+    ${exception_name &&
+    html`<div class="row"><a class="button small" href=${changedUrl({ ...FIRST_PAGE, exception_name: "" })}>Only ${shortName(exception_name)} ✕</a></div>`}
+    ${!exception_name && list.exceptions.length > 1 &&
     html`<div class="row">
-      ${list.exceptions.map(({ name, count }) => html`<a class="button small" href=${changedUrl({ exception: name, start: "" })} title=${name}>
+      ${list.exceptions.map(({ name, count }) => html`<a class="button small" href=${changedUrl({ ...FIRST_PAGE, exception_name: name })} title=${name}>
         ${shortName(name)} <span class="muted">${number(count)}</span>
       </a>`)}
     </div>`}`;
+}
+
+/** Returns whether the user may have a group's workers process records of these retry logs. may: from `useRights`. */
+export const mayDecide = (may, logs) => may("Fetch", logs) && may("Produce", logs);
+
+/** An empty list, which says so if the user may not read all that it would have. needed: the topics, in words. */
+export function NoFailures({ title, coverage, topic = "*", needed, command, children }) {
+  if (useRights({ topic })("Fetch") === false) {
+    const title = topic === "*" ? "There are none that you may read." : "You lack the right to see them.";
+    return html`<${Empty} title=${title}>This needs READ on ${needed}.<//>`;
+  }
+  return html`<${Empty} title=${title} unknown=${isPartial(coverage)} command=${command}>${children}<//>`;
 }
 
 /** Returns whether a response may lack records. */
@@ -79,7 +97,7 @@ export function Coverage({ coverage: { unread, skipped, problems }, command }) {
     ${skipped > 0 &&
     html`<${Notice} tone="warning" command=${command}>
       The log is too long for the console, so this list leaves out ${plural(skipped, "record")}.
-      Actions on all matching records still include them.
+      Use the command to act on all records.
     <//>`}
     ${problems.length > 0 &&
     html`<${Notice} tone="warning" title="This list is not complete.">

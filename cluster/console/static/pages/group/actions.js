@@ -1,5 +1,5 @@
 // The dialogs that reset and delete the offsets of a group, and delete it.
-import { request } from "../../ui/api.js";
+import { request, useRequest } from "../../ui/api.js";
 import { changePartitions } from "../../ui/changes.js";
 import { Field, Notice } from "../../ui/components.js";
 import { FormDialog, toast } from "../../ui/dialog.js";
@@ -30,10 +30,13 @@ function HasMembers({ members }) {
 
 function ResetGoal({ positions }) {
   const [{ to, topic }, setGoal] = useState({ to: "earliest", topic: "" });
+  // A group without offsets and members names no topic.
+  const hasOffsets = positions.some((each) => each.committed_offset !== null);
+  const others = useRequest(hasOffsets ? null : "/topics").data?.topics.map((each) => ({ topic: each.name })) ?? [];
   return html`<div class="fields">
-    <${Field} label="Topic" name="topic" as="select" onChange=${(event) => setGoal({ to, topic: event.target.value })}>
-      <option value="">All topics</option>
-      ${topicsOf(positions).map((each) => html`<option>${each}</option>`)}
+    <${Field} label="Topic" name="topic" as="select" required=${!hasOffsets} value=${topic} onChange=${(event) => setGoal({ to, topic: event.target.value })}>
+      <option value="">${hasOffsets ? "All topics" : "Choose a topic"}</option>
+      ${topicsOf([...positions, ...others]).map((each) => html`<option key=${each}>${each}</option>`)}
     <//>
     <${Field} label="Partition" name="partition" type="number" min="0" placeholder="All" disabled=${!topic} />
     <${Field} label="Continue at" name="to" as="select" onChange=${(event) => setGoal({ topic, to: event.target.value })}>

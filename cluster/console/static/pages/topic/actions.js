@@ -25,8 +25,8 @@ export function Truncate({ topic, count, onClose }) {
   const [range, setRange] = useState("everything");
   async function truncate({ partition, time, offset }) {
     const limit = time ? { before_ms: parseDateTime(time) } : offset ? { before_offset: offset } : { everything: true };
-    const { changed } = await request("POST", path`/topics/${topic}/truncate`, { partition: partition || null, ...limit });
-    toast(`${plural(changed, "partition")} truncated.`);
+    const { changed, deleted_records } = await request("POST", path`/topics/${topic}/truncate`, { partition: partition || null, ...limit });
+    toast(changed ? `Deleted ${plural(deleted_records, "record")} in ${plural(changed, "partition")}.` : "There was nothing to delete.");
   }
   return html`<${FormDialog} title="Truncate ${topic}" submit="Delete the records" danger confirmName=${topic} onSubmit=${truncate} onClose=${onClose}>
     <p>This deletes records permanently, even those that a group has not read. The topic and its settings are kept.</p>

@@ -1,0 +1,199 @@
+"""An action does what its dialog has said, and its button is there exactly if its call is allowed."""
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from ottla.client.security.acl_roles import allowing_acls, handler_acls
+from ottla.sync import Admin, Consumer
+from ottla.v1 import admin_pb2
+from tests.integration.console.failing_app import running_app
+from tests.integration.console.operations_client import OperationsClient, running_secure_node
+from tests.integration.console.tab import NEXT_FRAME
+from tests.integration.console.test_topic_and_group_pages import click, open_dialog, rows, submit
+
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
+
+TOPIC, GROUP, CLUSTER = (getattr(admin_pb2, f"ACL_RESOURCE_TYPE_{kind}") for kind in ("TOPIC", "GROUP", "CLUSTER"))
+
+
+@pytest.fixture(scope="module")
+def api(tmp_path_factory):
+    settings = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
+    for client in running_secure_node(tmp_path_factory.mktemp("actions"), settings):
+        client.get_when("/dead-letters", bool)
+        yield client
+
+
+def visit(tab, api, path):
+    tab.context.set_extra_http_headers({"Authorization": api.login})
+    tab.visit(api.cluster.nodes[0].http, path, "https")
+    return tab.page
+
+
+def fail(api, topic, how, keys):
+    api.send_orders(topic, [(key, {"id": key, "fail": how, "card": "UnicodeError"}) for key in keys])
+
+
+def add_user(api, user, acls):
+    with Admin(api.cluster.admin_access()) as admin:
+        admin.set_password(user, "a long password")
+        admin.create_acls(acls)
+    client = OperationsClient(api.cluster, user, "a long password")
+    client.get_when("/rights", bool)
+    return client
+
+
+@pytest.mark.parametrize(
+    ("path", "how", "verb"), [("dead-letters", "invalid", "Redrive"), ("retries", "later", "Give up")]
+)
+def test_a_bulk_action_leaves_out_what_fails_while_it_asks(api, tab, tmp_path, path, how, verb):
+    api.do("POST", "/topics", topic=how, partitions=1)
+    fail(api, how, how, "a")
+    with running_app(tmp_path, api.cluster, how, how) as app:
+        dialog = open_dialog(visit(tab, api, f"/{path}?group={how}&exception=error"), f"{verb} 1 matching")
+        fail(api, how, how, "bcd")
+        expect(rows(tab.page, path.replace("-", " ").capitalize())).to_have_count(4)
+        app.repair()
+        submit(dialog, verb)
+        expect(tab.page.get_by_text(re.compile("^1 dead letter redriven|will move 1 record "))).to_be_visible()
+        left = api.get_when(f"/groups/{how}/{path}", lambda found: found["matching"] == 3)
+        assert sorted(row["key"]["text"] for row in left["rows"]) == ["b", "c", "d"]
+
+
+@pytest.fixture(scope="module")
+def shop(api, tmp_path_factory):
+    """A stopped group with a retry, and with two pages of dead letters whose messages name the last one's exception."""
+    api.do("POST", "/topics", topic="orders", partitions=1)
+    fail(api, "orders", "invalid", map(str, range(201)))
+    fail(api, "orders", "garbled", ["last"])
+    fail(api, "orders", "later", ["waiting"])
+    with running_app(tmp_path_factory.mktemp("shop"), api.cluster, "shop", "orders"):
+        api.get_when("/groups/shop/retries", lambda found: [row["state"] for row in found["rows"]] == ["waiting"])
+        api.get_when("/groups/shop/dead-letters", lambda found: found["matching"] == 202)
+        api.get_when("/groups/shop", lambda found: found["positions"][0]["committed_offset"])
+
+
+def test_a_chip_selects_what_it_counts_and_a_filter_begins_at_the_first_page(api, shop, tab):
+    page = visit(tab, api, "/dead-letters?group=shop")
+    page.get_by_role("link", name="Next page").click()
+    expect(rows(page, "Dead letters")).to_have_count(2)
+    page.get_by_label("Key (exact)").fill("7")
+    expect(rows(page, "Dead letters")).to_have_text([re.compile("ValueError")])
+    page.get_by_label("Key (exact)").fill("")
+    page.get_by_role("link", name="UnicodeError 1").click()
+    expect(rows(page, "Dead letters")).to_have_text([re.compile("last")])
+    expect(page.get_by_role("button", name="Redrive 1 matching")).to_be_visible()
+
+
+BUTTONS = {
+    "/topics": ["Create topic"],
+    "/topics/orders": ["Truncate", "Delete", "Reassign", "Add partitions", "Move"],
+    "/topics/__consumer_offsets": ["Truncate", "Delete", "Reassign", "Add partitions", "Move"],
+    "/topics/orders/settings": ["Change"],
+    "/topics/orders/messages?partition=0&offset=0": ["Produce", "Resend", "Edit a copy"],
+    "/groups/shop": ["Reset offsets", "Delete offsets", "Delete"],
+    "/retries?group=shop": ["Give up all 1", "Retry all 1 now", "Retry now", "Give up"],
+    "/dead-letters?group=shop&number=0": ["Discard all 202", "Redrive all 202", "Redrive", "Edit", "Discard"],
+}
+TOPIC_PAGE, INTERNAL_PAGE, SETTINGS, MESSAGES, GROUP_PAGE, RETRIES, DEAD_LETTERS = list(BUTTONS)[1:]
+ROLES = {
+    "handler": (
+        lambda user: handler_acls(user, "shop", ["orders"]),
+        {
+            "/topics": ["Create topic"],
+            GROUP_PAGE: ["Reset offsets"],
+            RETRIES: BUTTONS[RETRIES],
+            DEAD_LETTERS: BUTTONS[DEAD_LETTERS],
+        },
+    ),
+    "writer": (
+        lambda user: [
+            acl for name in ("orders", "shop.dead-letters") for acl in allowing_acls(user, ["write"], TOPIC, name)
+        ],
+        {MESSAGES: BUTTONS[MESSAGES], DEAD_LETTERS: ["Edit"]},
+    ),
+    "owner": (
+        lambda user: [
+            *allowing_acls(user, ["delete", "alter", "alter-configs"], TOPIC, "*"),
+            *allowing_acls(user, ["delete"], GROUP, "shop"),
+        ],
+        {
+            TOPIC_PAGE: ["Truncate", "Delete", "Add partitions"],
+            INTERNAL_PAGE: ["Truncate"],
+            SETTINGS: ["Change"],
+            GROUP_PAGE: ["Delete offsets", "Delete"],
+        },
+    ),
+    "operator": (
+        lambda user: allowing_acls(user, ["alter"], CLUSTER, "kafka-cluster"),
+        dict.fromkeys((TOPIC_PAGE, INTERNAL_PAGE), ("Reassign", "Move")),
+    ),
+}
+"""The rights of a user beside reading, and the buttons that they bring."""
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_the_buttons_of_each_page_follow_the_rights(api, shop, tab, role):
+    rights_of, allowed = ROLES[role]
+    reads = allowing_acls(f"User:{role}", ["read", "describe-configs"], TOPIC, "*")
+    user = add_user(
+        api, role, [*reads, *allowing_acls(f"User:{role}", ["describe"], GROUP, "*"), *rights_of(f"User:{role}")]
+    )
+    for path, buttons in BUTTONS.items():
+        with tab.page.expect_response(re.compile("/rights" if path == "/topics" else r"/rights\?")):
+            page = visit(tab, user, path)
+        expect(page.locator("tbody tr").first).to_be_visible()
+        for name in sorted(buttons, key=lambda name: name not in allowed.get(path, ())):
+            page.evaluate(NEXT_FRAME)
+            found = page.locator("button", has_text=re.compile(f"^{name}$"))
+            expect(found.first, f"{name} on {path}").to_have_count(int(name in allowed.get(path, ())))
+    if role == "handler":
+        assert user.do("POST", "/groups/shop/retries/retry-now") == {"changed": 1, "refused": []}
+    if role == "writer":
+        assert user.do("POST", "/groups/shop/dead-letters/discard", numbers=[0])[-1] == {"done": 0, "total": 1}
+
+
+def test_dead_letters_that_a_user_may_not_read_are_not_called_none(api, shop, tab):
+    user = add_user(api, "outsider", allowing_acls("User:outsider", ["describe"], GROUP, "*"))
+    for path, needed in {
+        "/dead-letters": "GROUP.dead-letters",
+        "/dead-letters?group=shop": "the topic shop.dead-letters",
+        "/retries?group=shop": "retry logs",
+    }.items():
+        expect(visit(tab, user, path).locator(".empty")).to_contain_text(re.compile(f"needs READ on .*{needed}"))
+
+
+def test_a_truncation_counts_its_records(api, tab):
+    api.do("POST", "/topics", topic="events", partitions=1)
+    fail(api, "events", "", "abcde")
+    page = visit(tab, api, "/topics/events")
+    for offset, outcome in (("3", "Deleted 3 records in 1 partition."), ("2", "There was nothing to delete.")):
+        dialog = open_dialog(page, "Truncate")
+        dialog.get_by_label("Records").select_option("offset")
+        dialog.get_by_label("Partition").fill("0")
+        dialog.get_by_label("First offset to keep").fill(offset)
+        dialog.get_by_label("to confirm").fill("events")
+        submit(dialog, "Delete the records")
+        expect(page.get_by_text(outcome)).to_be_visible()
+    assert api.do("POST", "/topics/events/truncate", before_ms=1)["deleted_records"] == 0
+
+
+def test_a_group_without_a_commit_shows_its_first_record_and_is_reset(api, tab):
+    api.do("POST", "/topics", topic="poison", partitions=1)
+    fail(api, "poison", "", "ab")
+    with Consumer(api.cluster.admin_access(), group_id="new", enable_auto_commit=False) as consumer:
+        consumer.subscribe(["poison"])
+        next(iter(consumer))
+        page = visit(tab, api, "/groups/new")
+        expect(page.get_by_role("link", name="First record")).to_have_attribute("href", re.compile("offset=0"))
+        expect(page.get_by_role("button", name="Reset offsets")).to_be_visible()
+    expect(page.get_by_text("The group has no members.").last).to_be_visible()
+    dialog = open_dialog(page, "Reset offsets")
+    dialog.get_by_label("Topic", exact=True).select_option("poison")
+    dialog.get_by_label("Continue at").select_option("offset")
+    dialog.get_by_label("Offset", exact=True).fill("1")
+    click(dialog, "Dry run")
+    submit(dialog, "Reset the offsets")
+    assert [position["committed_offset"] for position in api.do("GET", "/groups/new")["positions"]] == [1]

@@ -1,0 +1,133 @@
+"""Downloads have the produced bytes, counts are exact, and the tail is live only while it is."""
+
+import json
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from ottla.client.errors import ClientError
+from ottla.client.json_records import decode
+from ottla.sync import Admin, Producer
+from tests.integration.conftest import running
+from tests.integration.console.test_messages import button, create_topic, rows
+from tests.needs import only_with
+from tests.ottla.payloads.registry_server import registry
+
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
+
+AVRO = b"\0\0\0\0\1\x08anna"
+VALUES = [b"\x80", b"\x93\x01\x02\x03", None, b"", b"null", b'{"price": 1.10}', b"\xff\xfe", AVRO]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with registry() as server:
+        schema = {"type": "record", "name": "User", "fields": [{"name": "card", "type": "string"}]}
+        server.register("users-value", {"schema": json.dumps(schema)})
+        settings = {
+            "console.masking.rules": '[{"topics": "masked", "fields": ["card"]}]',
+            "console.schema.registry.url": server.url,
+        }
+        yield from running(tmp_path_factory.mktemp("records"), settings)
+
+
+def send(cluster, topic, values, **options):
+    with Producer(cluster.bootstrap) as producer:
+        for value in values:
+            producer.send(topic, value, **options)
+
+
+def download(tab, file_format=None):
+    button(tab, "Download").click()
+    dialog = tab.page.get_by_role("dialog")
+    if file_format:
+        dialog.get_by_label("File").select_option(file_format)
+    with tab.page.expect_download() as started:
+        dialog.get_by_role("button", name="Download").click()
+    return started.value.path().read_bytes().splitlines()
+
+
+def test_a_download_has_the_produced_bytes_whatever_a_panel_shows(cluster, tab):
+    create_topic(cluster, "exact")
+    send(cluster, "exact", VALUES, key=b"\xff", headers=[("h", None)])
+    tab.visit(cluster.node(1).http, "/topics/exact/messages?partition=0&offset=7")
+    tab.page.get_by_label("Format of values").select_option("text")
+    tab.page.get_by_label("Close the record").click()
+    expect(rows(tab).first).to_contain_text('{"card":"anna"}')
+    assert [(each.value, each.key, each.headers) for each in map(decode, download(tab))] == [
+        (value, b"\xff", (("h", None),)) for value in VALUES
+    ]
+    formats = [json.loads(line)["value_format"] for line in download(tab, "decoded")]
+    assert formats[::-1] == ["msgpack", "msgpack", "tombstone", "text", "json", "json", "binary", "avro"]
+
+
+def test_a_masked_download_cannot_be_imported(cluster, tab):
+    create_topic(cluster, "masked")
+    send(cluster, "masked", [AVRO, b'{"card": "anna"}'])
+    tab.visit(cluster.node(1).http, "/topics/masked/messages")
+    lines = download(tab)
+    assert [(each["masked"], each["value"]) for each in map(json.loads, lines)] == [(True, {"card": "***"})] * 2
+    with pytest.raises(ClientError, match="it is masked"):
+        decode(lines[0])
+
+
+def test_a_search_says_that_there_are_more_and_never_reads_less(cluster, tab):
+    create_topic(cluster, "needles")
+    send(cluster, "needles", [b"needle"] * 226 + [b"hay"] * 19_800)
+    tab.visit(cluster.node(1).http, "/topics/needles/messages?text=needle")
+    for status in ("The first 100 matches; there are more", "The first 200 matches; there are more"):
+        expect(tab.page.locator(".list-status")).to_have_text(status)
+        button(tab, "Show older records").click()
+    expect(tab.page.locator(".list-status")).to_have_text("226 matches in 20,026 records")
+    tab.visit(cluster.node(1).http, "/topics/needles/messages?from_ms=2000&to_ms=1000")
+    expect(tab.page.get_by_text("The range ends before it begins")).to_be_visible()
+
+
+@only_with("cel-expr-python")
+def test_each_reason_of_a_filter_has_its_count(cluster, tab):
+    create_topic(cluster, "mixed")
+    send(cluster, "mixed", [b"\xff\xfe", b"\xff\xfd", b'{"id": 99999999999999999999}', b'{"id": 2}'])
+    tab.visit(cluster.node(1).http, "/topics/mixed/messages?filter=value.id>1")
+    expect(tab.page.get_by_text("Skipped 2 records")).to_contain_text("binary")
+    expect(tab.page.get_by_text("Skipped 1 record ")).not_to_contain_text("binary")
+    expect(rows(tab)).to_have_count(1)
+
+
+def test_added_partitions_hide_no_key_and_no_new_record(cluster, tab):
+    create_topic(cluster, "grown")
+    send(cluster, "grown", [b"old"] * 30, key=b"anna")
+    tab.visit(cluster.node(1).http, "/topics/grown/messages?key=anna&live=1")
+    expect(tab.page.locator(".list-status")).to_have_text("Live: 0 new records")
+    with Admin(cluster.bootstrap) as admin:
+        admin.create_partitions("grown", 7)
+        admin.topics(catch_up=True)
+    send(cluster, "grown", [b"new"], key=b"anna", partition=6)
+    expect(tab.page.locator(".list-status")).to_have_text("Live: 1 new record")
+    tab.visit(cluster.node(1).http, "/topics/grown/messages?key=anna")
+    expect(tab.page.locator(".list-status")).to_have_text("31 matches in 31 records")
+
+
+@only_with("cel-expr-python")
+def test_a_tail_with_a_filter_says_that_it_is_not_connected_and_continues(cluster, tab):
+    create_topic(cluster, "dropped")
+    tab.expects_failed_requests = True
+    tab.page.route("**/tail?*", lambda route: route.abort())
+    tab.visit(cluster.node(1).http, "/topics/dropped/messages?filter=offset>=0&live=1")
+    expect(tab.page.locator(".list-status")).to_have_text("Not connected: 0 new records")
+    send(cluster, "dropped", [b"in the gap"])
+    tab.page.unroute("**/tail?*")
+    expect(tab.page.locator(".list-status")).to_have_text("Live: 1 new record")
+
+
+def test_a_tail_that_moves_to_another_node_says_that_it_has_restarted(cluster, tab):
+    create_topic(cluster, "moved")
+    tab.expects_failed_requests = True
+    tab.visit(cluster.node(1).http.replace("127.0.0.1", "localhost"), "/topics/moved/messages?live=1")
+    expect(tab.page.locator(".list-status")).to_contain_text("Live")
+    expect(tab.page.get_by_text("has restarted")).to_have_count(0)
+    cluster.kill(1)
+    send(cluster, "moved", [b"in the gap"])
+    expect(tab.page).to_have_url(re.compile(r"^http://127\.0\.0\.1"))
+    expect(tab.page.get_by_text("The live tail has restarted here, because node 1")).to_be_visible()
+    expect(rows(tab)).to_contain_text(["in the gap"])
