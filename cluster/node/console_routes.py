@@ -54,6 +54,7 @@ class ConsoleParts(NamedTuple):
             faults=events.faults,
             exchange=events.exchange,
             metadata=broker.metadata,
+            survey=state.survey,
             clock=broker.clock,
             authorizer=authorizer,
             audit=events.audit,
@@ -62,7 +63,7 @@ class ConsoleParts(NamedTuple):
         return [
             RightsRoutes(authorizer, is_read_only=broker.config.console_read_only),
             *(views(state) for views in (OverviewViews, TopicViews, GroupViews, BrokerViews, ClientViews)),
-            EventRoutes(events.exchange, authorizer),
+            EventRoutes(events.exchange, broker.metadata, authorizer),
             QuorumRoutes(events.quorum_states, events.exchange, broker.driver, broker.metadata, authorizer),
             LabRoutes(lab),
         ]

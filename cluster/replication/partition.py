@@ -189,7 +189,7 @@ class Partition:
         if acks_all and not state.has_enough_replicas:
             raise NotEnoughReplicasError(
                 f"{self.name} has {counted(len(state.isr), 'in-sync replica')}, but min.insync.replicas is "
-                f"{state.min_insync_replicas}: nothing was appended; try again when more brokers are up"
+                f"{state.effective_min_isr}: nothing was appended; try again when more brokers are up"
             )
         self._guard.require_room(self.name, ends_transaction=is_marker or self.topic == TRANSACTIONS_TOPIC)
         return state

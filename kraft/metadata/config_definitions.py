@@ -177,7 +177,8 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             ge=1,
             le=INT32_MAX,
             description="A write with acks=all is accepted and acknowledged only while at least this many replicas "
-            "are in sync, the leader included. With 2 of 3 replicas, an acknowledged record survives the "
+            "are in sync, the leader included. If a partition has fewer replicas, their number is in force instead. "
+            "With 2 of 3 replicas, an acknowledged record survives the "
             "loss of any one node. A cluster that is formed with three or more voters starts with 2, unless "
             "default.replication.factor is below 3.",
         ),

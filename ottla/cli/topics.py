@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import common, min_insync_replicas
 from ottla.cli.completion import Topic, topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import echo
@@ -91,6 +91,8 @@ def create(
         echo(_created_text(topic, created))
         if created.keeps_everything:
             echo(f"It keeps all records until you set a retention, as with {retention_command(topic)}.", err=True)
+    if created is not None and min_insync_replicas.KEY in configs:
+        min_insync_replicas.warn_of_cap(bootstrap, topic)
 
 
 def _created_text(topic: str, created: Any) -> str:
@@ -196,6 +198,8 @@ def _print_topics(shown: list[tuple[Any, list[Any]]], storage: StorageByPartitio
             f"{topic.name}  id {topic.topic_id}  partitions {len(topic.partitions)}  replicas {replicas}"
             + (f"  {configs}" if configs else "")
         )
+        if note := min_insync_replicas.cap_note(topic):
+            echo(note)
         common.print_table(
             ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "ELR", *(("LOCAL", "REMOTE") if storage else ())],
             [
@@ -258,6 +262,8 @@ def alter(
         {"topic": topic, "partitions": partitions, "set": configs, "unset": delete_config or []},
         f"altered {topic}" if partitions is None else f"altered {topic}. {KEYS_MOVE}",
     )
+    if min_insync_replicas.KEY in configs:
+        min_insync_replicas.warn_of_cap(bootstrap, topic)
 
 
 def _confirm_growth(bootstrap: str, topic: str, partitions: int, new_policy: str) -> None:
@@ -301,6 +307,8 @@ def configs(
 
     resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=topic)
     show_or_change(resource, {"topic": topic}, topic, set_ or (), unset or (), bootstrap, json=json)
+    if not (set_ or unset) or min_insync_replicas.KEY in common.parse_assignments("--set", set_ or ()):
+        min_insync_replicas.warn_of_cap(bootstrap, topic, was_changed=bool(set_))
 
 
 @app.command()
@@ -364,6 +372,7 @@ def _as_json(topic: Any, partitions: list[Any], storage: StorageByPartition) -> 
         "topic_id": topic.topic_id,
         "internal": topic.internal,
         "configs": dict(topic.configs),
+        "min_insync_replicas_in_force": min_insync_replicas.in_force(topic),
         "partitions": [
             {
                 "partition": partition.partition,

@@ -40,6 +40,11 @@ class EventPartition(Struct, frozen=True):
     isr: tuple[int, ...] = ()
     last_append_ms: int = 0
 
+    @property
+    def is_internal(self) -> bool:
+        """Whether the topic is one of the cluster's own. Lists that are cut short begin with the users' topics."""
+        return self.topic.startswith("__")
+
 
 class ClusterEvent(Struct, frozen=True):
     """Something that `node` has seen at `time_ms`, by the cluster's corrected clock. `broker` is the node concerned.

@@ -14,6 +14,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import CLUSTER, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata.acls import CLUSTER_NAME
+from ottla.kraft.metadata_cache import Metadata
 
 
 class EventsRequest(Struct, frozen=True):
@@ -48,7 +49,8 @@ class FailoverList(Struct, frozen=True):
 class EventRoutes:
     """Shows the events of all nodes. Lists of partitions leave out the topics that the caller may not describe."""
 
-    def __init__(self, exchange: EventExchange, authorizer: Authorizer) -> None:
+    def __init__(self, exchange: EventExchange, metadata: Metadata, authorizer: Authorizer) -> None:
+        self._metadata = metadata
         self._exchange = exchange
         self._authorizer = authorizer
 
@@ -71,7 +73,9 @@ class EventRoutes:
         """List the latest failovers with the measured time of each step."""
         missing_nodes = await self._authorize_and_refresh(caller)
         buffer = self._exchange.buffer
-        assembler = FailoverAssembler(buffer.events_by_time(), buffer.complete_after_ms(STEP_KINDS))
+        image = self._metadata.image
+        serving_at = {node_id: image.offset for node_id, broker in image.brokers.items() if broker.eligible}
+        assembler = FailoverAssembler(buffer.events_by_time(), buffer.complete_after_ms(STEP_KINDS), serving_at)
         latest = assembler.latest_failovers(request.limit)
         selected = assembler.failover_by_id(request.id) if request.id else next(iter(latest), None)
         if selected is not None:

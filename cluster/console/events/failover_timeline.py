@@ -4,7 +4,7 @@ Every time in a failover was measured by a node. A step that no node has reporte
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from math import inf
 from typing import Literal
 
@@ -13,7 +13,9 @@ from msgspec import Struct
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
 
 CAUSES_MS = 30_000
-"""Events this long before a broker was fenced may belong to its failover."""
+"""Events this long before a broker was fenced may belong to its failover. Time without a controller does not count,
+because nobody is fenced then.
+"""
 BUSY_MS = 1000
 """A partition is busy if it had an append this shortly before the failover began."""
 CLOCK_SLACK_MS = 50
@@ -60,7 +62,10 @@ class FailoverTimeline(Struct, frozen=True, kw_only=True):
     of one of them. new_leaders_after_ms: from began_ms to elected_ms. record_wait_ms: from there to first_append_ms; a
     node cannot tell whether producers were blocked or had nothing to send. moved, leaderless: partitions that got
     another leader, or none. isr_shrinks: ISRs that the broker left. errors: batches that nodes refused meanwhile, by
-    error code. back_ms: it was unfenced. partitions: those that were measured, busy ones first.
+    error code. back_ms: it was unfenced. is_back: it was, even if no node reports when. back_after_ms: from began_ms to
+    back_ms. partitions: those that were measured; the users' topics first, and of those the busy ones.
+
+    For the trigger `unknown`, no node has seen the beginning. The times since then and the election are unknown, too.
     """
 
     id: str
@@ -82,6 +87,8 @@ class FailoverTimeline(Struct, frozen=True, kw_only=True):
     isr_shrinks: int
     errors: dict[str, int]
     back_ms: int | None
+    is_back: bool
+    back_after_ms: int | None
     partitions: list[PartitionFailover]
 
 
@@ -89,9 +96,9 @@ class _Outage:
     """The events of one broker, from the entry that fenced it or began its shutdown until it was unfenced."""
 
     def __init__(self, first: ClusterEvent, since_ms: float) -> None:
-        """Begin an outage. Events before `since_ms`, the end of the broker's previous outage, cannot be its cause."""
+        """Begin an outage. Events before `since_ms` cannot be its cause."""
         self.first = first
-        self.since_ms = max(since_ms, first.time_ms - CAUSES_MS)
+        self.since_ms = since_ms
         self.fenced_ms = first.time_ms if first.kind == "fenced" else None
         self.back_ms: int | None = None
         self.until_ms = inf
@@ -109,17 +116,22 @@ class _Outage:
 class FailoverAssembler:
     """Finds the failovers in a list of events."""
 
-    def __init__(self, events: Sequence[ClusterEvent], complete_after_ms: int = 0) -> None:
+    def __init__(
+        self, events: Sequence[ClusterEvent], complete_after_ms: int = 0, serving_at: Mapping[int, int] = {}
+    ) -> None:
         """Index events, which must be sorted by time and have no duplicates.
 
-        Failovers up to `complete_after_ms` are left out, because some of their steps were dropped.
+        Failovers up to `complete_after_ms` are left out, because some of their steps were dropped. `serving_at` has,
+        for each broker that serves, the offset of the metadata that says so.
         """
+        self._serving_at = serving_at
         self._complete_after_ms = complete_after_ms
         self._events = events
         self._by_broker: defaultdict[tuple[EventKind, int], list[ClusterEvent]] = defaultdict(list)
         for event in events:
             self._by_broker[event.kind, event.broker].append(event)
         self._roles = [event for event in events if event.kind == "quorum_role"]
+        self._vacancies = _vacancies(self._roles)
 
     def latest_failovers(self, limit: int) -> list[FailoverTimeline]:
         """Return the latest failovers, newest first."""
@@ -143,13 +155,21 @@ class FailoverAssembler:
             elif event.kind == "fenced" or (event.kind == "shutdown" and not (ongoing and ongoing.fenced_ms is None)):
                 if last:
                     last.until_ms = event.time_ms - CLOCK_SLACK_MS
-                latest[event.broker] = _Outage(event, (last.back_ms or last.first.time_ms) if last else -inf)
+                previous_ms = (last.back_ms or last.first.time_ms) if last else -inf
+                latest[event.broker] = _Outage(event, max(previous_ms, self._causes_since_ms(event)))
                 outages.append(latest[event.broker])
             elif ongoing and event.kind == "unfenced":
                 ongoing.back_ms = event.time_ms
             elif ongoing:
                 ongoing.changes.append(event)
         return [outage for outage in outages if outage.first.time_ms > self._complete_after_ms]
+
+    def _causes_since_ms(self, first: ClusterEvent) -> int:
+        since_ms = first.time_ms - CAUSES_MS
+        for began_ms, ended_ms in reversed(self._vacancies):
+            if began_ms <= first.time_ms and ended_ms >= since_ms:
+                since_ms -= min(ended_ms, first.time_ms) - began_ms
+        return since_ms
 
     def _describe_outage(self, outage: _Outage) -> FailoverTimeline:
         broker = outage.first.broker
@@ -162,6 +182,8 @@ class FailoverAssembler:
         busy = [partition for partition in partitions if partition.is_busy and partition.first_ack_ms]
         first_append_ms = _when_all_leaders((partition.leader, partition.first_append_ms) for partition in busy)
         last_ack_ms = max(outage.first.time_ms, elected_ms or 0, *(partition.first_ack_ms or 0 for partition in busy))
+        seen_ms = None if trigger == "unknown" else began_ms
+        serves_again = outage.until_ms < inf or self._serving_at.get(broker, -1) > outage.first.offset
         return FailoverTimeline(
             id=_id_of(outage),
             broker=broker,
@@ -169,19 +191,21 @@ class FailoverAssembler:
             cause=fencings[-1].cause if fencings else "",
             lab_fault=next((fault.cause for fault in reversed(faults) if fault.until_ms >= began_ms), ""),
             began_ms=began_ms,
-            election=self._election(outage, began_ms),
+            election=None if seen_ms is None else self._election(outage, began_ms),
             fencing_ms=fencings[-1].time_ms if fencings else None,
             fenced_ms=outage.fenced_ms,
             elected_ms=elected_ms,
             first_append_ms=first_append_ms,
             first_ack_ms=_when_all_leaders((partition.leader, partition.first_ack_ms) for partition in busy),
-            new_leaders_after_ms=_time_between(began_ms, elected_ms),
+            new_leaders_after_ms=_time_between(seen_ms, elected_ms),
             record_wait_ms=_time_between(elected_ms, first_append_ms),
             moved=sum(move.count - move.leaderless for move in moves),
             leaderless=sum(move.leaderless for move in moves),
             isr_shrinks=sum(change.count for change in outage.changes if change.kind == "isr_shrink"),
             errors=self._errors(began_ms, last_ack_ms),
             back_ms=outage.back_ms,
+            is_back=outage.back_ms is not None or serves_again,
+            back_after_ms=_time_between(seen_ms, outage.back_ms),
             partitions=partitions,
         )
 
@@ -200,11 +224,16 @@ class FailoverAssembler:
 
     def _election(self, outage: _Outage, began_ms: int) -> FailoverElection | None:
         roles = [event for event in outage.before(self._roles) if event.time_ms >= began_ms - CLOCK_SLACK_MS]
-        won = next((event for event in roles if event.role == "leader" and event.term == outage.first.term), None)
+        campaigns = [event for event in roles if event.role.endswith("candidate") and event.node != outage.first.broker]
+        results = [event for event in roles if event.broker >= 0 and event.term == outage.first.term]
+        won = next((event for event in results if event.role == "leader"), None)
+        if won is None:
+            # The winner's events may have ended with its process.
+            beaten = {event.node for event in campaigns if event.term < outage.first.term}
+            won = next((event for event in results if event.node in beaten), None)
         if won is None:
             return None
-        campaigns = (event for event in roles if event.role.endswith("candidate") and event.node != outage.first.broker)
-        return FailoverElection(next((event.time_ms for event in campaigns), None), won.time_ms, won.node, won.term)
+        return FailoverElection(campaigns[0].time_ms if campaigns else None, won.time_ms, won.broker, won.term)
 
     def _partitions(self, outage: _Outage, began_ms: int) -> list[PartitionFailover]:
         broker = outage.first.broker
@@ -212,23 +241,22 @@ class FailoverAssembler:
             {event.partitions[0]: event.time_ms for event in outage.during(self._by_broker[kind, broker])}
             for kind in ("first_append", "first_ack")
         )
-        partitions = []
+        ranked = []
         for event in outage.during(self._by_broker["takeover", broker]):
             for partition in event.partitions:
                 is_busy = partition.last_append_ms >= began_ms - BUSY_MS
-                partitions.append(
-                    PartitionFailover(
-                        topic=partition.topic,
-                        partition=partition.partition,
-                        leader=partition.leader,
-                        elected_ms=event.time_ms,
-                        first_append_ms=appends.get(partition),
-                        first_ack_ms=acks.get(partition),
-                        is_busy=is_busy,
-                        record_wait_ms=_time_between(event.time_ms, appends.get(partition)) if is_busy else None,
-                    )
+                steps = PartitionFailover(
+                    topic=partition.topic,
+                    partition=partition.partition,
+                    leader=partition.leader,
+                    elected_ms=event.time_ms,
+                    first_append_ms=appends.get(partition),
+                    first_ack_ms=acks.get(partition),
+                    is_busy=is_busy,
+                    record_wait_ms=_time_between(event.time_ms, appends.get(partition)) if is_busy else None,
                 )
-        return sorted(partitions, key=lambda partition: (not partition.is_busy, partition.topic, partition.partition))
+                ranked.append(((partition.is_internal, not is_busy, partition.topic, partition.partition), steps))
+        return [steps for _, steps in sorted(ranked, key=lambda entry: entry[0])]
 
     def _errors(self, began_ms: int, ended_ms: int) -> dict[str, int]:
         counts = Counter[str]()
@@ -236,6 +264,24 @@ class FailoverAssembler:
             if began_ms - CLOCK_SLACK_MS <= event.time_ms <= ended_ms + CLOCK_SLACK_MS:
                 counts[event.cause] += event.count
         return dict(counts)
+
+
+def _vacancies(roles: Iterable[ClusterEvent]) -> list[tuple[int, int]]:
+    """Return the beginning and the end of each time between the loss of a leader and the next one, oldest first."""
+    vacancies = []
+    term = 0
+    leaderless_since: dict[int, int] = {}
+    for event in roles:
+        if event.broker < 0:
+            leaderless_since.setdefault(event.node, event.time_ms)
+        elif event.term > term:
+            if leaderless_since:
+                vacancies.append((min(leaderless_since.values()), event.time_ms))
+            term = event.term
+            leaderless_since.clear()
+        else:
+            leaderless_since.pop(event.node, None)
+    return vacancies
 
 
 def _when_all_leaders(times: Iterable[tuple[int, int | None]]) -> int | None:

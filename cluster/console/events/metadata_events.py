@@ -47,7 +47,7 @@ class MetadataEvents:
                 broker=broker,
                 count=len(partitions),
                 leaderless=sum(partition.leader == NO_LEADER for partition in partitions),
-                partitions=tuple(partitions[:PARTITIONS_LISTED]),
+                partitions=tuple(sorted(partitions, key=lambda partition: partition.is_internal)[:PARTITIONS_LISTED]),
             )
 
     def _broker_event(self, record: Record, offset: int) -> tuple[EventKind, int] | None:

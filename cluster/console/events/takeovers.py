@@ -64,7 +64,7 @@ class _TakeoverWatch:
 
 
 class TakeoverWatches:
-    """Watches at most PARTITIONS_LISTED partitions of each previous leader: those that were written last."""
+    """Watches at most PARTITIONS_LISTED partitions of each previous leader: the users' that were written last."""
 
     def __init__(self, replicas: ReplicaManager, buffer: EventBuffer, clock: Clock) -> None:
         self._replicas = replicas
@@ -81,7 +81,8 @@ class TakeoverWatches:
         for topic_id, state in moved:
             if partition := self._replicas.partitions.get(TopicIdPartition(topic_id, state.partition)):
                 candidates.append((partition, replace(state, last_append_ms=_last_append_ms(partition))))
-        candidates = sorted(candidates, key=lambda candidate: -candidate[1].last_append_ms)[:room]
+        candidates.sort(key=lambda candidate: (candidate[1].is_internal, -candidate[1].last_append_ms))
+        del candidates[room:]
         if not candidates:
             return
         event = ClusterEvent(now_ms, "takeover", self._replicas.node_id, previous_leader, count=len(moved))

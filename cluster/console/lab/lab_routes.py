@@ -22,6 +22,8 @@ from ottla.cluster.console.lab.own_faults import (
     lab_disabled,
 )
 from ottla.cluster.console.routes import ApiRequest, NoParameters, route
+from ottla.cluster.console.views.node_condition import NodeCondition, if_current, node_condition
+from ottla.cluster.console.views.state_survey import StateSurvey
 from ottla.cluster.console.worker_process import ConsoleWorker
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.peers.network import PeerGoneError
@@ -40,16 +42,17 @@ COMMAND_TIMEOUT_S = 5.0
 
 
 class LabNodeView(Struct, frozen=True, kw_only=True):
-    """A node. role: in the quorum; None if the node does not answer. leads, replicas, in_sync: numbers of partitions.
-    faults: those that it can apply. fault: the active one until `until_ms`, or the one from which it has not returned.
+    """A node. role: in the quorum; None if the node does not answer. leads, replicas, in_sync: numbers of partitions;
+    None if unknown. faults: those that it can apply. fault: the active one until `until_ms`, or the one from which it
+    has not returned.
     """
 
     node_id: int
     role: str | None
-    is_fenced: bool
-    leads: int
+    condition: NodeCondition
+    leads: int | None
     replicas: int
-    in_sync: int
+    in_sync: int | None
     faults: list[FaultName]
     fault: str
     until_ms: int
@@ -80,6 +83,7 @@ class LabParts(NamedTuple):
     faults: OwnFaults
     exchange: EventExchange
     metadata: Metadata
+    survey: StateSurvey
     clock: Clock
     authorizer: Authorizer
     audit: AuditLog | None
@@ -98,13 +102,13 @@ class LabRoutes:
     async def show_lab(self, caller: Caller, _request: NoParameters) -> LabView:
         """Show each node with its role, its partitions and its fault."""
         self._admit(caller, "DescribeQuorum")
-        nodes = sorted(self._parts.metadata.image.brokers)
+        cluster = await self._parts.survey.current_state()
+        nodes = sorted(cluster.image.brokers)
         states = await asyncio.gather(
             *(self._peers.call_or_none(node_id, LabCommand(), STATE_TIMEOUT_S) for node_id in nodes)
         )
-        image = self._parts.metadata.image
         leads, replicas, in_sync = Counter[int](), Counter[int](), Counter[int]()
-        async for _, _, partition in in_slices(image.partitions()):
+        async for _, _, partition in in_slices(cluster.image.partitions()):
             leads[partition.leader] += 1
             replicas.update(partition.replicas)
             in_sync.update(partition.isr)
@@ -114,10 +118,10 @@ class LabRoutes:
             view = LabNodeView(
                 node_id=node_id,
                 role=state.role if state else None,
-                is_fenced=node_id not in image.brokers or image.brokers[node_id].fenced,
-                leads=leads[node_id],
+                condition=node_condition(cluster, node_id),
+                leads=if_current(cluster, node_id, leads[node_id]),
                 replicas=replicas[node_id],
-                in_sync=in_sync[node_id],
+                in_sync=if_current(cluster, node_id, in_sync[node_id]),
                 faults=state.faults if state else [],
                 fault=fault,
                 until_ms=until_ms,

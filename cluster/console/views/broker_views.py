@@ -4,8 +4,8 @@ from msgspec import Struct
 
 from ottla.cluster.console.history.messages import FollowerLag, GetSupportFiles, NodeSupportFiles, NodeVitals
 from ottla.cluster.console.routes import NoParameters, route
-from ottla.cluster.console.views.cluster_state import SurveyedCluster
-from ottla.cluster.console.views.overview_responses import NodeCondition
+from ottla.cluster.console.views.node_condition import NodeCondition, if_current, node_condition
+from ottla.cluster.console.views.problems import start_advice
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.security.caller import Caller
@@ -15,7 +15,9 @@ SLOW_FOLLOWER_MS = 1000
 
 
 class BrokerDetail(Struct, frozen=True):
-    """One node. leads, preferred, replicas, out_of_sync: numbers of partitions. status: None if it has not answered."""
+    """One node. leads, preferred, replicas, out_of_sync: numbers of partitions; None if unknown. status: None if it has
+    not answered. start_advice: how to start it.
+    """
 
     node_id: int
     condition: NodeCondition
@@ -23,12 +25,13 @@ class BrokerDetail(Struct, frozen=True):
     rack: str
     listeners: dict[str, str]
     broker_epoch: int
-    leads: int
+    leads: int | None
     preferred: int
     replicas: int
-    out_of_sync: int
+    out_of_sync: int | None
     clock_off_ms: int
     status: NodeVitals | None
+    start_advice: str
 
 
 class BrokerList(Struct, frozen=True):
@@ -68,12 +71,13 @@ class BrokerViews:
                 rack=broker.rack,
                 listeners={name: f"{host}:{port}" for name, (host, port) in broker.listeners.items()},
                 broker_epoch=broker.broker_epoch,
-                leads=totals.led[node_id],
+                leads=if_current(state, node_id, totals.led[node_id]),
                 preferred=totals.preferred[node_id],
                 replicas=totals.replicas[node_id],
-                out_of_sync=totals.out_of_sync[node_id],
+                out_of_sync=if_current(state, node_id, totals.out_of_sync[node_id]),
                 clock_off_ms=node.clock.off_ms.get(node_id, 0),
                 status=state.nodes[node_id].status if node_id in state.nodes else None,
+                start_advice=start_advice([node_id]),
             )
             for node_id, broker in sorted(state.image.brokers.items())
         ]
@@ -89,11 +93,3 @@ class BrokerViews:
         if reply.support is None:
             raise PeerGoneError(f"node {request.node_id} has not sent its files: check that it runs this release")
         return reply.support
-
-
-def node_condition(state: SurveyedCluster, node_id: int) -> NodeCondition:
-    """Return the condition of a registered node. A node that only does not answer the console is still serving."""
-    broker = state.image.brokers[node_id]
-    if broker.fenced or not state.has_controller:
-        return "fenced" if node_id in state.nodes else "unreachable"
-    return "stopping" if broker.in_controlled_shutdown else "serving"

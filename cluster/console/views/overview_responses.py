@@ -1,13 +1,10 @@
 """The responses of `GET /overview` and `/history`. `ottla top` reads them, too."""
 
-from typing import Literal
-
 from msgspec import Struct
 
 from ottla.cluster.console.views.group_responses import GroupHistory, GroupSummary
+from ottla.cluster.console.views.node_condition import NodeCondition
 from ottla.cluster.console.views.problems import ClusterHealth, Problem
-
-NodeCondition = Literal["serving", "stopping", "fenced", "unreachable"]
 
 
 class OverviewNode(Struct, frozen=True):
@@ -15,7 +12,7 @@ class OverviewNode(Struct, frozen=True):
 
     node_id: int
     condition: NodeCondition
-    leads: int
+    leads: int | None
     cpu: float | None
     disk_used: float | None
 

@@ -6,11 +6,11 @@ from functools import partial
 from msgspec import Struct
 
 from ottla.cluster.console.routes import NoParameters, route
-from ottla.cluster.console.views.broker_views import node_condition
 from ottla.cluster.console.views.caller_rights import CallerRights
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupSummary
 from ottla.cluster.console.views.histories import RangeSeconds
+from ottla.cluster.console.views.node_condition import if_current, node_condition, node_conditions
 from ottla.cluster.console.views.overview_responses import Overview, OverviewHistory, OverviewNode, OverviewTopic
 from ottla.cluster.console.views.problems import (
     ClusterHealth,
@@ -88,9 +88,13 @@ class OverviewViews:
             for by_topic in totals.faults
         ]
         fenced = sorted(node_id for node_id, broker in brokers.items() if broker.fenced)
+        if not node.lease.holds:
+            # The metadata of a node without a lease does not show who has failed since.
+            conditions = node_conditions(await self._sources.survey.current_state())
+            fenced = sorted({*fenced, *(node_id for node_id in conditions if conditions[node_id] == "unreachable")})
         return MetadataFacts(
             nodes=len(brokers),
-            fenced=fenced,
+            unavailable=fenced,
             no_lease=not node.lease.holds,
             partitions=PartitionFaults(*faults),
             full_disks=sorted(node.lease.full_brokers) if sees_cluster else (),
@@ -110,7 +114,9 @@ class OverviewViews:
         facts = await self._metadata_facts(rights)
         problems = list(metadata_problems(facts))
         if not facts.no_lease:
-            problems += [silent_node_problem(node_id) for node_id in state.missing_nodes if node_id not in facts.fenced]
+            problems += [
+                silent_node_problem(node_id) for node_id in state.missing_nodes if node_id not in facts.unavailable
+            ]
         for node_id, report in state.nodes.items():
             without_retention = {
                 name: sum(replica.size_bytes for replica in topic.replicas.values())
@@ -162,7 +168,8 @@ def _unfinished(group: GroupSummary) -> tuple[int, ...]:
     return group.lag or 0, group.unknown_lags, group.retries or 0, group.dead_letters or 0
 
 
-def _overview_node(state: SurveyedCluster, node_id: int, leads: int) -> OverviewNode:
+def _overview_node(state: SurveyedCluster, node_id: int, led: int) -> OverviewNode:
+    leads = if_current(state, node_id, led)
     condition, report = node_condition(state, node_id), state.nodes.get(node_id)
     if report is None:
         return OverviewNode(node_id, condition, leads, None, None)

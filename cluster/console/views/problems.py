@@ -63,7 +63,8 @@ class MetadataFacts(NamedTuple):
     """The facts that a node knows without asking others."""
 
     nodes: int
-    fenced: Sequence[int] = ()
+    unavailable: Sequence[int] = ()
+    """The nodes that are fenced or unreachable."""
     no_lease: bool = False
     """Whether this node lacks a lease."""
     partitions: PartitionFaults = PartitionFaults()
@@ -109,13 +110,8 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
         yield Problem(
             "critical", "This node cannot reach a controller and rejects all reads and writes.", advice, "/quorum"
         )
-    for node_id in facts.fenced:
-        advice = (
-            "Start it, or check its log to see why it is fenced; `ottla cluster check --wait 30s` waits for it. If "
-            "it is lost, start it with an empty data directory: it copies its partitions from their other "
-            f"replicas.{_move_advice(node_id, facts.replaceable)}"
-        )
-        yield Problem("warning", f"Node {node_id} is unavailable.", advice, "/brokers")
+    if facts.unavailable:
+        yield _unavailable_nodes(facts)
     for fault in facts.degradations:
         remedy = _REMEDIES.get(fault.reason, "Check the network between the two nodes.")
         advice = f"{remedy} Other nodes take over where they can, until it has recovered."
@@ -133,6 +129,32 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     if facts.is_backup_overdue and not facts.no_lease:
         advice = "A restore would lose everything since the last restore point. `ottla backup status` says why."
         yield Problem("warning", "The backup is overdue.", advice, "/brokers")
+
+
+def _unavailable_nodes(facts: MetadataFacts) -> Problem:
+    """Return one problem for all of them, so that the health's sentence names them all."""
+    *others, last = facts.unavailable
+    subject = f"Nodes {', '.join(map(str, others))} and {last} are" if others else f"Node {last} is"
+    advice = (
+        f"{start_advice(facts.unavailable)} If a node is running, its log says why it does not serve. "
+        "`ottla cluster check --wait 30s` waits for it. If it is lost, start it with an empty data directory: it "
+        "copies its partitions from their other replicas."
+    )
+    if facts.no_lease:
+        # An empty directory is no remedy while a majority may be missing.
+        advice = f"{start_advice(facts.unavailable)} If a node is running, check the network to it."
+    else:
+        advice += "".join(_move_advice(node_id, facts.replaceable) for node_id in facts.unavailable)
+    return Problem("critical" if facts.no_lease else "warning", f"{subject} unavailable.", advice, "/brokers")
+
+
+def start_advice(node_ids: Sequence[int]) -> str:
+    """Return how to start nodes. A node does not know how the others were started."""
+    commands = " and ".join(f"`{command_line('ottla local start {}', node_id)}`" for node_id in node_ids)
+    return (
+        f"Start {'it' if len(node_ids) == 1 else 'them'} with {commands} if the cluster is from `ottla local up`. "
+        "Otherwise use `docker compose start`, or `systemctl start ottla` on the node's machine."
+    )
 
 
 def _move_advice(node_id: int, replaceable: Collection[int]) -> str:

@@ -5,6 +5,8 @@ A value is None if the node that knows it has not answered. Rates are averages o
 
 from msgspec import Struct
 
+from ottla.cluster.console.views.node_condition import NodeCondition
+
 NO_RATE = 0.0
 """msgspec leaves a float out only if it is this very object."""
 
@@ -80,14 +82,18 @@ class TopicReader(Struct, frozen=True):
 
 
 class TopicDetail(Struct, frozen=True):
-    """One topic. brokers: the ids of all registered nodes."""
+    """One topic. min_insync_replicas: the setting. min_insync_replicas_in_force: it is capped at the number of
+    replicas. brokers: the ids of all registered nodes. conditions: of those nodes.
+    """
 
     summary: TopicSummary
     min_insync_replicas: int
+    min_insync_replicas_in_force: int
     is_compacted: bool
     partitions: list[PartitionDetail]
     groups: list[TopicReader]
     brokers: list[int]
+    conditions: dict[int, NodeCondition]
     missing_nodes: list[int]
 
 

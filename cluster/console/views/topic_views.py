@@ -10,6 +10,7 @@ from ottla.cluster.console.views.caller_rights import CallerRights
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupLagDetail
 from ottla.cluster.console.views.histories import RangeSeconds
+from ottla.cluster.console.views.node_condition import node_conditions
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.console.views.topic_responses import (
@@ -27,6 +28,7 @@ from ottla.cluster.metrics.cluster_facts import total_lag
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import PartitionRegistration, TopicImage
+from ottla.kraft.metadata.partition_change import effective_min_isr
 from ottla.retries.topic_names import SUFFIXES
 
 
@@ -68,15 +70,19 @@ class TopicViews:
         readers = (await _readers(group for group in groups.values() if topic.name in group.summary.topics)).get(
             topic.name, []
         )
+        summary = await topic_summary(state, topic, readers)
+        min_insync_replicas = self._sources.node.follower.min_insync_replicas(topic.name)
         return TopicDetail(
-            summary=await topic_summary(state, topic, readers),
-            min_insync_replicas=self._sources.node.follower.min_insync_replicas(topic.name),
+            summary=summary,
+            min_insync_replicas=min_insync_replicas,
+            min_insync_replicas_in_force=effective_min_isr(min_insync_replicas, summary.replication_factor),
             is_compacted=self._sources.node.follower.is_compacted(topic.name),
             partitions=[
                 _partition(state, topic.name, *item) async for item in in_slices(sorted(topic.partitions.items()), 20)
             ],
             groups=readers,
             brokers=sorted(state.image.brokers),
+            conditions=node_conditions(state),
             missing_nodes=state.missing_nodes,
         )
 

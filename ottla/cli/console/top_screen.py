@@ -129,7 +129,7 @@ def _tables(overview: Overview) -> Iterable[RenderableType]:
         (
             str(node.node_id),
             node.condition,
-            f"{node.leads:,}",
+            "-" if node.leads is None else f"{node.leads:,}",
             _shown(node.cpu, "{:.0%}"),
             _shown(node.disk_used, "{:.0%}"),
         )

@@ -140,7 +140,7 @@ def _is_set(entry: Any) -> bool:
 
 
 def _matches_filters(partition: Any, args: argparse.Namespace, minimum: int) -> bool:
-    in_sync = len(partition.isr)
+    in_sync, minimum = len(partition.isr), min(minimum, len(partition.replicas))
     matches = True
     if args.under_replicated_partitions:
         matches = in_sync < len(partition.replicas)

@@ -43,7 +43,7 @@ def moves_off(
                 raise TooFewBrokersError(
                     f"{partition.topic}-{partition.partition} has replicas on {','.join(map(str, partition.replicas))} "
                     f"and there is no other live broker{label} for the one on node {gone}; start a node first, or "
-                    f"reduce the replicas with --replication-factor"
+                    "lower the replication factor"
                 )
         moves[partition.topic, partition.partition] = replicas
     return moves

@@ -101,6 +101,14 @@ def test_the_health_names_the_most_serious_problem() -> None:
     assert health.sentence == "1 partition of orders has no leader, and node 2 is unavailable."
 
 
+def test_without_a_controller_all_dead_nodes_are_named_with_their_start_commands():
+    facts = MetadataFacts(3, [1, 2], no_lease=True, partitions=PartitionFaults({"orders": 1}))
+    problems = most_serious_first(list(metadata_problems(facts)))
+    assert health_of(3, problems).sentence.endswith(", and nodes 1 and 2 are unavailable.")
+    assert problems[1].advice.startswith("Start them with `ottla local start 1` and `ottla local start 2`")
+    assert "empty data directory" not in problems[1].advice
+
+
 def test_a_group_without_members_does_not_change_the_health() -> None:
     stuck = summary((50, 50), (10, 10))
     assert texts(group_problems(stuck)) == [("warning", "Group g is stuck 40 records behind.")]

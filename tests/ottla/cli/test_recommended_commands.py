@@ -54,6 +54,7 @@ COMMANDS = {
     "ottla chaos run failover": Recommended("ottla chaos run failover"),
     # The cluster and its nodes.
     "ottla cluster check": Recommended("ottla cluster check"),
+    "ottla local start {}": Recommended("ottla local start 2"),
     "ottla cluster describe": Recommended("ottla cluster describe"),
     "ottla cluster check --wait 30s": Recommended("ottla cluster check --wait 30s", OPERATIONS),
     "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": Recommended(
@@ -204,6 +205,7 @@ MENTIONED = {
     "ottla consume --json",
     "ottla chaos run",
     "ottla cluster raise-level",
+    "ottla local up",
     "ottla simulate",
     "ottla dead-letters list",
     "ottla groups delete",

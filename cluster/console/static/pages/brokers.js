@@ -1,5 +1,5 @@
 // The nodes, the replication between them, and the history of the ISRs.
-import { Ago, Badge, Card, Empty, Loaded, Meter, Notice, Page } from "../ui/components.js";
+import { Ago, Badge, Card, Empty, Loaded, Meter, Notice, Page, Prose } from "../ui/components.js";
 import { bytes, compact, duration, number, percent, plural, sentence, UNKNOWN } from "../ui/format.js";
 import { now, useLive } from "../ui/live.js";
 import { path, withQuery } from "../ui/location.js";
@@ -33,7 +33,7 @@ const NODE_COLUMNS = [
   { key: "condition", label: "State", cell: (row) => html`<${Condition} condition=${row.condition} />` },
   { key: "lease", label: "Lease", sortable: false, cell: ofStatus((status) => html`<${Lease} status=${status} />`) },
   { key: "leads", label: "Leads", numeric: true, hint: "Partitions that it leads, and those for which it is the preferred leader",
-    cell: (row) => html`${number(row.leads)}${row.leads !== row.preferred && html` <span class="muted">(${number(row.preferred)} preferred)</span>`}` },
+    cell: (row) => html`${number(row.leads)}${row.leads !== null && row.leads !== row.preferred && html` <span class="muted">(${number(row.preferred)} preferred)</span>`}` },
   { key: "replicas", label: "Replicas", numeric: true,
     cell: (row) => html`${number(row.replicas)}${row.out_of_sync > 0 && html` <span class="toned warning">(${number(row.out_of_sync)} out of sync)</span>`}` },
   { key: "logs", label: "Logs", numeric: true, value: (row) => row.status?.logs_bytes, cell: ofStatus((status) => bytes(status.logs_bytes)) },
@@ -82,10 +82,10 @@ function LagMatrix({ data: { brokers, followers, slow_followers: slow, missing_n
 }
 
 function Warnings({ data: { brokers, slow_followers: slow } }) {
-  return brokers.map(({ node_id: id, status, condition }) => {
+  return brokers.map(({ node_id: id, status, condition, start_advice }) => {
     const pairs = slow.filter((each) => each.follower === id);
     if (condition === "unreachable") {
-      return html`<${Notice} tone="critical" title="Node ${id} is not responding." command="ottla cluster check --wait 30s">Start it, and wait until it is in sync.<//>`;
+      return html`<${Notice} tone="critical" title="Node ${id} is not responding."><${Prose} text=${start_advice} /><//>`;
     }
     if (status?.not_serving) return html`<${Notice} tone="warning" title="Node ${id} is not serving clients.">${sentence(status.not_serving)}<//>`;
     if (!pairs.length) return null;

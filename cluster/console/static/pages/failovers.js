@@ -6,14 +6,15 @@ import { useQuery, withQuery } from "../ui/location.js";
 import { html } from "../ui/preact.js";
 import { useSession } from "../ui/session.js";
 import { Table } from "../ui/table.js";
-import { FailoverPicture, failoverTitle } from "./events/failover_picture.js";
+import { backAfter, FailoverPicture, failoverTitle } from "./events/failover_picture.js";
 
 const IDLE_ROWS = 6;
 const COLUMNS = [
   { key: "id", label: "Failover", cell: (row) => html`<a href=${withQuery("/failovers", { id: row.id })}>${failoverTitle(row)}</a>` },
   { key: "began_ms", label: "When", cell: (row) => html`<${Ago} ms=${row.began_ms} />` },
-  { key: "election", label: "Quorum election", optional: true, cell: (row) => (row.election ? `term ${row.election.term}` : "none") },
-  { key: "back_ms", label: "Node", optional: true, cell: (row) => (row.back_ms ? `back after ${duration(row.back_ms - row.began_ms)}` : html`<${Badge} tone="warning">Not back<//>`) },
+  { key: "election", label: "Quorum election", optional: true, cell: (row) => (row.election ? `term ${row.election.term}` : row.trigger === "unknown" ? "unknown" : "none") },
+  { key: "back_ms", label: "Node", optional: true, cell: (row) =>
+    (row.is_back ? `back after ${backAfter(row)}` : html`<${Badge} tone="warning">Not back<//>`) },
   { key: "moved", label: "Partitions", numeric: true, optional: true, format: number },
   { key: "new_leaders_after_ms", label: "New leaders after", numeric: true, format: duration },
   { key: "record_wait_ms", label: "Wait for the next record", numeric: true, optional: true, format: duration },
@@ -23,7 +24,7 @@ function Selected({ failover }) {
   const { began_ms, new_leaders_after_ms, record_wait_ms, moved, leaderless, errors } = failover;
   const refused = Object.values(errors).reduce((sum, count) => sum + count, 0);
   return html`<${Stats}>
-      <${Stat} label="New leaders after" value=${duration(new_leaders_after_ms)} note="partitions moved: ${number(moved)}" />
+      <${Stat} label="New leaders after" value=${duration(new_leaders_after_ms)} note="${failover.trigger === "unknown" ? "unknown; " : ""}partitions moved: ${number(moved)}" />
       <${Stat} label="Wait for the next record" value=${duration(record_wait_ms)} note="includes the time in which producers sent nothing" />
       <${Stat} label="Refused batches" value=${number(refused)} note="producers retry them" />
       ${leaderless > 0 && html`<${Stat} label="Left without a leader" value=${number(leaderless)} tone="critical" />`}

@@ -6,6 +6,7 @@ import { ActionButton } from "../ui/dialog.js";
 import { duration, number, plural } from "../ui/format.js";
 import { now, useLive } from "../ui/live.js";
 import { useQuery, withQuery } from "../ui/location.js";
+import { useCondition } from "../ui/node_condition.js";
 import { html, loadStyles, useEffect, useStore } from "../ui/preact.js";
 import { useRights, useSession } from "../ui/session.js";
 import { FailoverPicture, failoverTitle } from "./events/failover_picture.js";
@@ -23,14 +24,14 @@ const FAULTS = {
   slow: { button: "Slow down", state: "Slow", hint: "Delay everything that the node sends to other nodes by 100 ms, for 15 s." },
 };
 
-/** Returns the tone and the text for the state of a node. */
-function stateOf({ role, fault, until_ms, is_fenced, in_sync, replicas }) {
+/** Returns the tone and the text for the state of a node: its fault, or else its condition. */
+function useNodeState({ fault, until_ms, condition, in_sync, replicas }) {
+  const [conditionTone, name] = useCondition(condition);
   const tone = fault === "slow" ? "warning" : "critical";
   if (fault && until_ms > now() + 500) return [tone, html`${FAULTS[fault].state}, ${fault === "kill" ? "starts" : "ends"} <${Ago} ms=${until_ms} />`];
   if (fault) return [tone, fault === "kill" ? "Killed, starting again" : FAULTS[fault].state];
-  if (!role) return ["critical", "No answer"];
-  if (is_fenced) return ["warning", "Fenced"];
-  return in_sync < replicas ? ["warning", "Catching up"] : ["ok", "Serving"];
+  if (name === "serving" && in_sync < replicas) return ["warning", "Catching up"];
+  return [conditionTone, name[0].toUpperCase() + name.slice(1)];
 }
 
 /** A square for each replica of a node, or for each group of replicas if there are many. */
@@ -40,14 +41,17 @@ function Replicas({ leads, in_sync, replicas }) {
   return html`<div class="replicas" aria-hidden="true">
       ${Array.from({ length: Math.ceil(replicas / size) }, (_, index) => html`<i class=${kind(index * size)} />`)}
     </div>
-    <p class="hint">Leads <b>${number(leads)}</b> of ${plural(replicas, "partition")}, in sync for ${number(in_sync)}</p>`;
+    ${leads === null
+      ? html`<p class="hint">Serves none of its ${plural(replicas, "partition")}</p>`
+      : html`<p class="hint">Leads <b>${number(leads)}</b> of ${plural(replicas, "partition")}, in sync for ${number(in_sync)}</p>`}`;
 }
 
 function NodeCard({ node, isLeader, mayAct }) {
   const { node_id, fault, faults, role } = node;
   const next = useStore(pending);
   const servesPage = useSession().node_id === node_id;
-  const [tone, state] = next?.node_id === node_id ? ["accent", `${FAULTS[next.fault].button} in a moment…`] : stateOf(node);
+  const present = useNodeState(node);
+  const [tone, state] = next?.node_id === node_id ? ["accent", `${FAULTS[next.fault].button} in a moment…`] : present;
   const button = ([name, { button: label, hint }]) => html`<${ActionButton} class="small" title=${hint} aria-label="${label} node ${node_id}"
     disabled=${Boolean(next || fault) || !faults.includes(name)} action=${() => applyFault({ node_id, fault: name })}>${label}<//>`;
   return html`<section class="card lab-node ${tone}" aria-label="Node ${node_id}">

@@ -35,21 +35,22 @@ function backupText({ has_backup: hasBackup, restore_point_age_ms: ageMs }) {
 function Health({ overview, error }) {
   const { problems, problems_left_out: leftOut } = overview;
   const health = useCurrentHealth(overview.health, error);
-  const controller = health === overview.health ? overview.controller : null;
+  const isCurrent = health === overview.health;
+  const leader = overview.controller === null ? "The quorum has no known leader" : `Node ${overview.controller} leads the quorum in term ${overview.term}`;
   return html`<section class="card overview-health ${health.level}" aria-label="Health">
     <div class="verdict">
       <${ToneIcon} tone=${health.level} />
       <div>
         <h2>${health.sentence}</h2>
         <p class="muted">
-          <a href="/quorum">${controller === null ? "The quorum has no known leader" : `Node ${controller} leads the quorum in term ${overview.term}`}</a>
+          ${isCurrent ? html`<a href="/quorum">${leader}</a>` : "This page gets no updates"}
           ${" · "}<a href="/topics">${plural(overview.topics, "topic")}</a> with ${plural(overview.partitions, "partition")}
           ${" · "}<a href="/groups">${overview.has_all_groups ? plural(overview.groups, "group") : "an unknown number of groups"}</a>
           ${" · "}${backupText(overview)}
         </p>
       </div>
     </div>
-    ${problems.length > 0 &&
+    ${isCurrent && problems.length > 0 &&
     html`<ul class="problems" aria-label="Problems">
       ${problems.map((problem) => html`<${Problem} key=${problem.page + problem.text} problem=${problem} />`)}
       ${leftOut > 0 && html`<li class="muted">and ${plural(leftOut, "more problem")}</li>`}

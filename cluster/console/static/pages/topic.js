@@ -30,14 +30,14 @@ const GROUP_COLUMNS = [
   { key: "lag_s", label: "Behind by", numeric: true, width: "110px", cell: (row) => duration(row.lag && row.lag_s ? row.lag_s * 1000 : null) },
 ];
 
-function Figures({ summary, min_insync_replicas }) {
+function Figures({ summary, min_insync_replicas: wanted, min_insync_replicas_in_force: inForce }) {
   const figure = (name) => (name in summary ? summary[name] : 0);
   return html`<${Stats}>
     <${Stat} label="Size" value=${bytes(figure("size_bytes"))} note=${plural(figure("records"), "record")} />
     <${Stat} label="Records in" value=${rate(figure("records_in_per_s"))} note=${byteRate(figure("bytes_in_per_s"))} />
     <${Stat} label="Records out" value=${rate(figure("records_out_per_s"))} note=${byteRate(figure("bytes_out_per_s"))} />
     <${Stat} label="Partitions" value=${number(summary.partitions)} note=${html`<${TopicHealth} summary=${summary} />`} />
-    <${Stat} label="Replicas" value=${number(summary.replication_factor)} note="min.insync.replicas ${min_insync_replicas}" />
+    <${Stat} label="Replicas" value=${number(summary.replication_factor)} note="min.insync.replicas ${inForce}${inForce < wanted ? ` (set to ${wanted})` : ""}" />
   <//>`;
 }
 

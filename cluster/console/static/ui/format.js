@@ -48,8 +48,13 @@ export const duration = ifKnown((ms) => {
   return `${Math.floor(s / largeS)}\u00a0${large}${rest ? ` ${rest}\u00a0${small}` : ""}`;
 });
 
-const MS = { ms: 1, s: 1e3, m: 6e4, min: 6e4, h: 3.6e6, d: 8.64e7 };
-const BYTES = { b: 1, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12, pb: 1e15, kib: 2 ** 10, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 };
+const withPlurals = (units) => Object.fromEntries(Object.entries(units).flatMap(([name, size]) => [[name, size], [`${name}s`, size]]));
+const MS = {
+  ...{ ms: 1, s: 1e3, m: 6e4, h: 3.6e6, d: 8.64e7, w: 6.048e8 },
+  ...withPlurals({ millisecond: 1, sec: 1e3, second: 1e3, min: 6e4, minute: 6e4, hr: 3.6e6, hour: 3.6e6, day: 8.64e7, week: 6.048e8 }),
+};
+const BYTES = { ...withPlurals({ byte: 1, kilobyte: 1e3, megabyte: 1e6, gigabyte: 1e9, terabyte: 1e12 }),
+  b: 1, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12, pb: 1e15, kib: 2 ** 10, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 };
 
 function parseAmount(text, units) {
   let total = 0;
@@ -60,7 +65,7 @@ function parseAmount(text, units) {
   return text.trim() && !rest.trim() && Number.isSafeInteger(Math.round(total)) ? Math.round(total) : null;
 }
 
-/** Returns the milliseconds of a text such as "3d" or "2 d 4 h", or null. It reads all that `duration` writes. */
+/** Returns the milliseconds of a text such as "3d", "7 days" or "2 d 4 h", or null. It reads all that `duration` writes. */
 export const parseDuration = (text) => parseAmount(text, MS);
 
 /** Returns the bytes of a text such as "1.5 GB" or "16MiB", or null. It reads all that `bytes` writes. */

@@ -85,7 +85,8 @@ async def test_events_and_failovers_name_only_topics_that_the_caller_may_describ
     buffer.add_event(ClusterEvent(6, "takeover", 2, 1, partitions=partitions))
     acls = [allow(Operation.DESCRIBE, CLUSTER), allow(Operation.DESCRIBE, TOPIC, "orders")]
     exchange = cast("Any", SimpleNamespace(buffer=buffer, refresh_buffer=refresh_buffer))
-    routes, caller = EventRoutes(exchange, loaded(MetadataCache(image_of(acls)))), Caller(ANONYMOUS, "::1", "", "")
+    metadata = MetadataCache(image_of(acls))
+    routes, caller = EventRoutes(exchange, metadata, loaded(metadata)), Caller(ANONYMOUS, "::1", "", "")
     for shown in (
         await routes.list_events(caller, EventsRequest()),
         await routes.list_failovers(caller, FailoversRequest()),

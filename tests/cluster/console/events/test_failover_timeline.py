@@ -117,3 +117,58 @@ def test_two_failovers_of_one_broker_do_not_share_events() -> None:
     )
     assert (first.trigger, first.new_leaders_after_ms, len(first.partitions)) == ("connection_lost", 40, 1)
     assert (second.trigger, second.new_leaders_after_ms, len(second.partitions)) == ("silence", 1310, 1)
+
+
+def outage_without_a_majority(*winner):
+    """Node 1 leads and dies while node 2 is down. Node 3 is alone until both start, two minutes later."""
+    return [
+        event(-500_000, "quorum_role", 1, node=3, role="follower", term=2),
+        event(0, "connection_lost", node=3),
+        event(10, "quorum_role", -1, node=3, role="pre-candidate", term=2),
+        event(124_000, "quorum_role", -1, role="follower", term=2),
+        *winner,
+        event(125_001, "quorum_role", 2, node=3, role="follower", term=3),
+        *fenced(125_120, 10, IDLE),
+        event(125_719, "unfenced", offset=12),
+    ]
+
+
+def test_an_outage_includes_the_time_without_a_controller():
+    (found,) = failovers(*outage_without_a_majority(event(125_000, "quorum_role", 2, role="leader", term=3)))
+    assert (found.trigger, found.new_leaders_after_ms, found.back_after_ms) == ("connection_lost", 125_120, 125_719)
+    assert found.election == FailoverElection(T + 10, T + 125_000, 2, 3)
+
+
+def test_an_election_is_known_without_the_events_of_its_winner():
+    (found,) = failovers(*outage_without_a_majority())
+    assert found.election == FailoverElection(T + 10, T + 125_001, 2, 3)
+
+
+def test_an_old_event_is_no_cause_while_there_is_a_controller():
+    (found,) = failovers(
+        *outage_without_a_majority(), event(100, "silence", 3), event(400_000, "fenced", 3, offset=20)
+    )[:1]
+    assert (found.broker, found.trigger) == (3, "unknown")
+
+
+def test_times_since_a_beginning_that_no_node_has_seen_are_unknown():
+    (found,) = failovers(*fenced(120, 10, IDLE), event(719, "unfenced", offset=12))
+    assert (found.trigger, found.new_leaders_after_ms, found.back_after_ms, found.is_back) == (
+        "unknown",
+        None,
+        None,
+        True,
+    )
+
+
+def test_a_node_that_serves_is_back_even_if_no_node_has_seen_when():
+    events = [event(0, "connection_lost"), *fenced(40, 10)]
+    for offset, is_back in (9, False), (12, True):
+        (found,) = FailoverAssembler(events, serving_at={1: offset}).latest_failovers(1)
+        assert (found.is_back, found.back_after_ms) == (is_back, None)
+
+
+def test_the_users_topics_come_before_those_of_the_cluster():
+    offsets = EventPartition("__consumer_offsets", 0, 2, 1, last_append_ms=T - 5)
+    (found,) = failovers(event(0, "connection_lost"), *fenced(40, 10, offsets, IDLE, BUSY))
+    assert [each.topic for each in found.partitions] == ["orders", "archive", "__consumer_offsets"]

@@ -1,7 +1,7 @@
 // Draws one failover: the steps of the cluster, and below them each partition, on one time axis.
 import { clock, duration, number, plural } from "../../ui/format.js";
 import { path } from "../../ui/location.js";
-import { html, loadStyles } from "../../ui/preact.js";
+import { html, loadStyles, useState } from "../../ui/preact.js";
 
 await loadStyles(import.meta.url);
 
@@ -14,6 +14,11 @@ const TRIGGERS = { connection_lost: "died", silence: "fell silent", shutdown: "s
 /** "Node 2 was killed" */
 export function failoverTitle({ broker, lab_fault, trigger }) {
   return `Node ${broker} ${FAULTS[lab_fault] ?? TRIGGERS[trigger]}`;
+}
+
+/** Returns for how long a node that is back was away. */
+export function backAfter({ back_after_ms }) {
+  return back_after_ms === null ? "an unknown time" : duration(back_after_ms);
 }
 
 function detection({ trigger, broker, election, fencing_ms }) {
@@ -91,21 +96,24 @@ function PartitionLane({ axis, each }) {
 }
 
 function Consequences({ failover }) {
-  const { first_ack_ms, errors, leaderless, back_ms, began_ms, broker, cause, partitions, moved } = failover;
+  const { first_ack_ms, errors, leaderless, is_back, trigger, broker, cause, partitions, moved } = failover;
   const refused = Object.entries(errors).map(([code, count]) => `${number(count)} × ${code}`);
   const noAck = partitions.some((each) => each.is_busy) ? "No first acknowledgement was measured." : moved ? "No measured partition was receiving records." : "";
   return html`<p class="consequences muted">
+    ${trigger === "unknown" && `No running node has seen when node ${broker} failed, so the picture begins when it was fenced. `}
     ${leaderless > 0 && html`<span class="toned critical">${plural(leaderless, "partition")} had no replica that could lead. </span>`}
     ${first_ack_ms == null && noAck}
     ${refused.length ? ` Nodes refused batches with retriable errors: ${refused.join(", ")}.` : ""}
     ${cause && ` The controller fenced node ${broker} because ${cause}.`}
-    ${back_ms ? ` The node was back after ${duration(back_ms - began_ms)}.` : ` The node is not back yet.`}
+    ${is_back ? ` The node was back after ${backAfter(failover)}.` : ` The node is not back yet.`}
   </p>`;
 }
 
-/** failover: with its partitions. rows: how many partitions to draw. */
+/** failover: with its partitions. rows: how many partitions to draw at first. */
 export function FailoverPicture({ failover, rows }) {
-  const shown = failover.partitions.slice(0, rows);
+  const [expanded, setExpanded] = useState();
+  const { partitions, moved } = failover;
+  const shown = expanded === failover.id ? partitions : partitions.slice(0, rows);
   const steps = stepsOf(failover);
   const axis = axisOf(failover, steps, shown);
   return html`<figure class="failover" key=${failover.id} aria-label="${failoverTitle(failover)}: the steps of the failover">
@@ -130,6 +138,10 @@ export function FailoverPicture({ failover, rows }) {
       <ul aria-label="Partitions">
         ${shown.map((each) => html`<${PartitionLane} key="${each.topic}-${each.partition}" axis=${axis} each=${each} />`)}
       </ul>`}
+    ${shown.length < partitions.length &&
+    html`<p><button type="button" class="small" onClick=${() => setExpanded(failover.id)}>
+      Show all ${plural(partitions.length, partitions.length < moved ? "measured partition" : "partition")}
+    </button></p>`}
     <${Consequences} failover=${failover} />
   </figure>`;
 }

@@ -4,6 +4,7 @@ import { ActionButton, DialogButton, toast } from "../../ui/dialog.js";
 import { changePartitions } from "../../ui/changes.js";
 import { bytes, number, plural } from "../../ui/format.js";
 import { path, useQuery, withQuery } from "../../ui/location.js";
+import { Condition, serves } from "../../ui/node_condition.js";
 import { html, useMemo, useState } from "../../ui/preact.js";
 import { Table } from "../../ui/table.js";
 import { AddPartitions } from "./actions.js";
@@ -14,31 +15,33 @@ const isBehind = (partition, replica) => !replica.in_sync && !partition.adding.i
 const toneOf = (row) => (row.leader < 0 ? "critical" : row.replicas.some((each) => isBehind(row, each)) ? "warning" : "");
 const awaitsElection = ({ leader, replicas: [preferred] }) => leader !== preferred.node_id && preferred.in_sync;
 
-function Leader({ leader, replicas: [preferred] }) {
+function Leader({ leader, replicas: [preferred], conditions }) {
   if (leader < 0) return html`<${Badge} tone="critical">No leader<//>`;
+  if (!serves(conditions[leader])) return html`<span class="muted">Node ${leader}</span> <${Condition} condition=${conditions[leader]} />`;
   return html`<b>Node ${leader}</b>${leader !== preferred.node_id && html`<span class="muted optional"> prefers ${preferred.node_id}</span>`}`;
 }
 
-function Replica({ partition, replica }) {
+function Replica({ partition, replica, condition }) {
   const { node_id, lag } = replica;
   const title = lag ? `${plural(lag, "record")} behind the leader` : undefined;
   if (partition.adding.includes(node_id)) return html`<${Badge} tone="accent" title=${title}>${node_id} is joining<//>`;
   if (partition.removing.includes(node_id)) return html`<${Badge}>${node_id} is leaving<//>`;
+  if (replica.in_sync && !serves(condition)) return html`<${Badge} tone="warning">${node_id} is ${condition ?? "gone"}<//>`;
   return replica.in_sync ? html`<${Badge}>${node_id}<//>` : html`<${Badge} tone="warning" title=${title}>${node_id} is out of sync<//>`;
 }
 
-function columnsOf(topic, onMove) {
+function columnsOf(topic, conditions, onMove) {
   const offsets = { numeric: true, optional: true, format: number, width: "130px" };
   const records = (row) => withQuery(path`/topics/${topic}/messages`, { partitions: row.partition });
   return [
     { key: "partition", label: "Partition", width: "92px", cell: (row) => html`<a href=${records(row)}>${row.partition}</a>` },
-    { key: "leader", label: "Leader", width: "160px", cell: (row) => html`<${Leader} ...${row} />` },
+    { key: "leader", label: "Leader", width: "160px", cell: (row) => html`<${Leader} ...${row} conditions=${conditions} />` },
     {
       key: "replicas",
       label: "Replicas",
       hint: "The preferred leader is first",
       value: (row) => row.isr.length - row.replicas.length,
-      cell: (row) => html`<span class="replicas">${row.replicas.map((each) => html`<${Replica} partition=${row} replica=${each} />`)}</span>`,
+      cell: (row) => html`<span class="replicas">${row.replicas.map((each) => html`<${Replica} partition=${row} replica=${each} condition=${conditions[each.node_id]} />`)}</span>`,
     },
     { key: "leader_epoch", label: "Epoch", ...offsets, width: "80px" },
     { key: "log_start_offset", label: "First offset", ...offsets },
@@ -58,7 +61,7 @@ function columnsOf(topic, onMove) {
 export function Partitions({ topic, detail, may }) {
   const [{ partition = "" }, setQuery] = useQuery();
   const [moved, setMoved] = useState();
-  const { partitions, brokers } = detail;
+  const { partitions, brokers, conditions } = detail;
   const rows = useMemo(() => partitions.filter((each) => !partition.trim() || each.partition === Number(partition)), [partitions, partition]);
   const mayMove = may("AlterPartitionReassignments");
   async function elect() {
@@ -73,8 +76,8 @@ export function Partitions({ topic, detail, may }) {
       ${(close) => html`<${AddPartitions} topic=${topic} count=${partitions.length} isCompacted=${detail.is_compacted} onClose=${close} />`}
     <//>`}`;
   return html`<${Card} title="Partitions and their leaders" actions=${actions} flush>
-    <${ReplicaMap} partitions=${partitions} brokers=${brokers} onChoose=${(chosen) => setQuery({ partition: chosen })} />
-    <${Table} label="Partitions" columns=${columnsOf(topic, mayMove && setMoved)} rows=${rows} rowKey=${(row) => row.partition}
+    <${ReplicaMap} partitions=${partitions} brokers=${brokers} conditions=${conditions} onChoose=${(chosen) => setQuery({ partition: chosen })} />
+    <${Table} label="Partitions" columns=${columnsOf(topic, conditions, mayMove && setMoved)} rows=${rows} rowKey=${(row) => row.partition}
       rowTone=${toneOf} sort="partition" empty=${html`<${Empty} title="Partitions are numbered from 0 to ${partitions.length - 1}." />`} />
     ${moved && html`<${Reassign} topic=${topic} detail=${detail} partition=${moved} onClose=${() => setMoved()} />`}
   <//>`;

@@ -1,5 +1,5 @@
 // Plans, starts and follows the moves of a topic's replicas.
-import { request } from "../../ui/api.js";
+import { ApiError, request } from "../../ui/api.js";
 import { changePartitions } from "../../ui/changes.js";
 import { Card, Field, Meter, Notice } from "../../ui/components.js";
 import { ActionButton, FormDialog, toast } from "../../ui/dialog.js";
@@ -30,6 +30,16 @@ function Plan({ moves, partitions }) {
     <${Table} label="Plan" columns=${columns} rows=${rows} rowKey=${(row) => row.partition} />`;
 }
 
+/** Returns the ids in a text. Throws for a list that the controller would refuse. */
+function parseNodes(text, brokers) {
+  const ids = text.match(/\d+/g).map(Number);
+  const unknown = ids.find((id) => !brokers.includes(id));
+  const repeated = ids.find((id, index) => ids.indexOf(id) < index);
+  if (unknown !== undefined) throw new ApiError(`there is no node ${unknown}: choose from ${listed(brokers)}`, 400);
+  if (repeated !== undefined) throw new ApiError(`node ${repeated} is listed twice: a node has only one replica of a partition`, 400);
+  return ids;
+}
+
 function Goal({ detail: { brokers, summary } }) {
   const [goal, setGoal] = useState("replication_factor");
   return html`<div class="fields">
@@ -48,7 +58,7 @@ function Goal({ detail: { brokers, summary } }) {
 export function Reassign({ topic, detail, partition, onClose }) {
   const [moves, setMoves] = useState();
   async function planMoves({ replicas, ...goal }) {
-    if (partition) return [{ partition: partition.partition, replicas: replicas.match(/\d+/g).map(Number) }];
+    if (partition) return [{ partition: partition.partition, replicas: parseNodes(replicas, detail.brokers) }];
     return (await request("GET", withQuery(path`/topics/${topic}/reassignment-plan`, goal))).moves;
   }
   async function submit(values) {
@@ -71,7 +81,8 @@ export function Reassign({ topic, detail, partition, onClose }) {
     </div>
     ${moves && html`<${Plan} moves=${moves} partitions=${detail.partitions} />`}
     ${moves?.some((each) => each.replicas.length < minimum) &&
-    html`<${Notice} tone="warning">This plan leaves fewer replicas than <code>min.insync.replicas</code>, which is ${minimum}.<//>`}
+    html`<${Notice} tone="warning">This plan leaves fewer replicas than <code>min.insync.replicas</code>, which is ${minimum}.
+      Writes then need only the replicas that remain.<//>`}
   <//>`;
 }
 

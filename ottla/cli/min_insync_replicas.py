@@ -1,0 +1,44 @@
+"""Says which `min.insync.replicas` is in force for a topic: the setting is capped at the number of replicas."""
+
+from typing import TYPE_CHECKING, Any
+
+from ottla.cli import common
+from ottla.cli.terminal import echo
+from ottla.common.wording import counted
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+KEY = "min.insync.replicas"
+
+
+def in_force(topic: Any) -> int:
+    """Return the value for the partition with the fewest replicas. topic: its metadata."""
+    minimum: int = min([topic.min_insync_replicas, *(len(partition.replicas) for partition in topic.partitions)])
+    return minimum
+
+
+def cap_note(topic: Any) -> str:
+    """Return a sentence if another value is in force than the one that is set; otherwise ""."""
+    if (value := in_force(topic)) == topic.min_insync_replicas:
+        return ""
+    return (
+        f"{KEY}={value} is in force instead of {topic.min_insync_replicas}, because {topic.name} has "
+        f"{counted(value, 'replica')}."
+    )
+
+
+def warn_of_cap(bootstrap: str, topic: str, *, was_changed: bool = True) -> None:
+    """Print the `cap_note` of a topic to stderr, if it has one and the user may describe it."""
+    from ottla.client.errors import DENIALS, BrokerError
+
+    async def ask_note(admin: "Admin") -> str:
+        try:
+            return cap_note((await admin.topics([topic], catch_up=was_changed))[0])
+        except BrokerError as error:
+            if error.code not in DENIALS:
+                raise
+            return ""
+
+    if note := common.ask_admin(bootstrap, ask_note):
+        echo(note, err=True)
