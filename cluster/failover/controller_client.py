@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff, timeout_on_change
+from ottla.cluster.event_loop.retry import MAX_PAUSE_S, RetryTimeoutError, retry_with_backoff, timeout_on_change
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
@@ -84,8 +84,11 @@ class ControllerClient:
         return "the metadata quorum commits slowly: try again, and check the disks and links of its voters"
 
     async def _attempt_while_leading(self, request: ControllerRequest, timeout_s: float) -> Reply:
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + timeout_s
+        await self._locator.wait_for_leader(min(timeout_s, MAX_PAUSE_S))
         async with timeout_on_change(self._locator.leadership, ATTEMPT_S):
-            return await self._attempt(request, timeout_s)
+            return await self._attempt(request, end_s - loop.time())
 
     async def _attempt(self, request: ControllerRequest, timeout_s: float) -> Reply:
         async with asyncio.timeout(timeout_s):

@@ -1,5 +1,6 @@
 """Finds the active controller, which is the leader of the metadata quorum, or explains why there is none."""
 
+import asyncio
 from collections.abc import Collection
 
 from ottla.cluster.peers.raft_links import RaftLinks
@@ -25,6 +26,23 @@ class ControllerLocator:
         if leader is None:
             raise NotControllerError(self.why_missing)
         return leader
+
+    async def wait_for_leader(self, max_wait_s: float) -> None:
+        """If this node knows no leader, wait until the leadership changes, but no longer than this."""
+        if self._driver.node.leader_id is not None:
+            return
+        changed = asyncio.Event()
+
+        def on_change(_fact: object) -> None:
+            changed.set()
+
+        timer = asyncio.get_running_loop().call_later(max_wait_s, changed.set)
+        self._driver.on_leadership.add(on_change)
+        try:
+            await changed.wait()
+        finally:
+            timer.cancel()
+            self._driver.on_leadership.discard(on_change)
 
     def describe(self, _: object) -> str:
         """Name the target in a message."""

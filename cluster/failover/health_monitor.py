@@ -202,6 +202,10 @@ class HealthMonitor:
             and (peer := self._addresses.find(node_id))
         ):
             stopwatch.begin(self._now_ms())
+            if node_id in self._links.dead:
+                # Without a quorum nobody fences it. The link's own probes notice its return for much less.
+                await asyncio.sleep(CHECK_S)
+                continue
             try:
                 await self._router.ping(peer, BROKEN_ROUND_TRIP_MS / 1000)
             except (PeerGoneError, PeerRefusedError):

@@ -295,7 +295,9 @@ class Node:
             if http.console.observer is not None:
                 background.append(tasks.create_task(http.console.observer.run_observer()))
             if self.security.peers is not None and not self.security.peers.migrates:
-                standby = keep_standby_channels(broker.node_id, network, broker.metadata, broker.addresses)
+                standby = keep_standby_channels(
+                    network, broker.metadata, broker.addresses, broker.links, broker.node_id
+                )
                 background.append(tasks.create_task(standby))
             await running
             for task in background:

@@ -9,6 +9,7 @@ import pytest
 from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.peers.network import Peer, PeerGoneError
+from ottla.common.callbacks import Callbacks
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import NotControllerError, UnknownTopicError
 from ottla.kraft.metadata.replies import Done
@@ -32,6 +33,7 @@ class World:
         node: Any = self
         membership = SimpleNamespace(voters={1, 2, 3})
         driver: Any = SimpleNamespace(node_id=1, node=SimpleNamespace(leader_id=leader, term=1, membership=membership))
+        driver.on_leadership = self.on_leadership = Callbacks()
         self.raft = driver.node
         links: Any = SimpleNamespace(dead=())
         self.client = ControllerClient(direct_rpc(1, node), ControllerLocator(driver, links), node, node)
