@@ -39,8 +39,6 @@ OPTIONS = [
     ("grpc.max_metadata_size", MAX_METADATA_BYTES),
     ("grpc.absolute_max_metadata_size", MAX_METADATA_BYTES),
     ("grpc.so_reuseport", 0),
-    # With the default, a call that has waited for half a minute gets CANCELLED, which no client retries.
-    ("grpc.server_max_unrequested_time_in_server", 300),
     # Minimum interval between the pings of idle clients. gRPC's default of five minutes would disconnect clients that
     # monitor a node.
     ("grpc.http2.min_ping_interval_without_data_ms", 5000),
@@ -85,7 +83,8 @@ def aio_server(max_calls: int, options: Options) -> grpc.aio.Server:
     """Return a listener's server if the burst server cannot be used. Its calls wait in gRPC's core."""
     # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
     flow_control = ("grpc.http2.lookahead_bytes", MAX_WINDOW_BYTES)
-    return grpc.aio.server(options=[*options, flow_control, *pending_options(max_calls, 2 * max_calls)])
+    # With the default, a call that has waited for half a minute would get CANCELLED.
+    return grpc.aio.server(options=[*options, flow_control, *pending_options(max_calls, 2 * max_calls, 300)])
 
 
 async def choose_server(config: NodeConfig, counters: GrpcQueueCounters) -> ServerFactory:

@@ -121,7 +121,8 @@ async def test_a_flood_refuses_neither_other_connections_nor_health_checks_and_a
 
 
 async def test_refusals_have_a_budget_and_the_core_cancels_the_rest_of_a_flood_but_nothing_else(monkeypatch) -> None:
-    for name, value in {"MIN_ACCEPTS": 20, "MAX_ACCEPTS": 20, "MAX_CALLS_IN_CORE": 29, "REFUSALS_PER_TICK": 0}.items():
+    limits = {"REFUSALS_AT_ONCE": 20, "REFUSALS_PER_TICK": 0, "MAX_CALLS_IN_CORE": 29, "MAX_S_IN_CORE": 3600}
+    for name, value in limits.items():
         monkeypatch.setattr(transport, name, value)
     monkeypatch.setattr("tests.support.grpc_servers.SERVICE", "ottla.v1.MessagingService")
     async with busy_node(5) as node:

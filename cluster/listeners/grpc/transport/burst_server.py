@@ -13,8 +13,8 @@ turns. A stream is busy if at most one burst has run since its previous read, or
 would only cost time.
 
 A refusal costs a third of a served call, so in a large overload refusals alone would fill the loop, and every call
-would expire before it is seen. So the server asks for fewer calls when it refuses many (`_Accepts`), and the core,
-whose own queue is short, cancels the rest for much less. The core cannot tell clients apart, but it can keep a separate
+would expire before it is seen. So the server asks for fewer calls when it refuses many (`_Accepts`), and the core
+cancels the rest after a second, for less. The core cannot tell clients apart, but it can keep a separate
 queue for a method. Publish has one, so that a flood of it does not get streams and health checks cancelled.
 
 The core aborts the process if an operation starts after the queue's shutdown, or if a server with a port is destroyed
@@ -58,17 +58,19 @@ from ottla.common.node_log import get_logger
 
 log = get_logger("grpc")
 
-MIN_ACCEPTS, MAX_ACCEPTS = 128, 1024
-"""Each of the core's queues passes on this many new calls before the loop must ask for more: at first, and at most."""
-MAX_CALLS_IN_CORE = 1000
-"""More calls wait in each of these queues. In an overload all do, so the queue must take a fraction of a second."""
-REFUSALS_PER_TICK, TICK_S = 10, 0.01
-"""The lasting rate of refusals, which takes a tenth of the loop. The ticks of a busy loop are further apart."""
+OPEN_ACCEPTS = 128
+"""Each of the core's queues passes on this many new calls before the loop must ask for more."""
+MAX_CALLS_IN_CORE, MAX_S_IN_CORE = 4096, 1
+"""The limits of each of these queues. A burst fits into them. In an overload all calls wait this long."""
+REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S = 1024, 10, 0.01
+"""The lasting rate of refusals takes a tenth of the loop. The ticks of a busy loop are further apart."""
 WATCH_S = 0.5
 """A call with records learns at most this late that its caller has left. Most end sooner, and save an operation."""
 PUBLISH = METHODS["Publish"].path
 BURST_EVENTS, BURST_S = 128, 0.005
 """A burst ends after this many events or seconds. The handlers that it has woken run before the next one."""
+BURST_STREAMS = 32
+"""At most this many start after a burst, so that the loop accepts them faster than they arrive."""
 KNOWN_PATHS_MAX = 256
 """The handlers of this many paths are cached. A service may accept any path, so clients can invent them."""
 WITHOUT_WAITING = 1e-9
@@ -126,20 +128,18 @@ class _Method(NamedTuple):
 
 
 class _Accepts:
-    """Asks one of the core's queues for calls. Each refusal lowers the number of open requests, and time raises it."""
+    """Asks one of the core's queues for calls, as long as there is a budget for refusing them."""
 
     def __init__(self, server: "BurstServer", request_call: Callable[[object], object], path: str = "") -> None:
         """`path` is the queue's only method, which the core does not report."""
         self.path = path.encode()
         self._server = server
         self._request_call = request_call
-        self._open = 0
-        self._wanted = server.max_accepts
-        self._is_recovering = False
+        self._open, self._budget = 0, REFUSALS_AT_ONCE
+        self._ask_for_calls()
 
-    def ask_for_calls(self, most: int) -> None:
-        """Open further requests, as far as they are wanted."""
-        for _ in range(min(most, self._wanted - self._open) if self._server.state is _SERVING else 0):
+    def _ask_for_calls(self) -> None:
+        while self._open < min(self._budget, OPEN_ACCEPTS) and self._server.state is _SERVING:
             self._open += 1
             self._request_call(self._on_call)
 
@@ -147,22 +147,19 @@ class _Accepts:
         self._open -= 1
         if event.success:
             self._server.take_call(event, self)
-            # The second one lets the number grow with use. An idle node does not pay for it at its start and its stop.
-            self.ask_for_calls(2)
+            self._ask_for_calls()
 
     def hold_back(self) -> None:
-        """Take one call fewer. A debt is possible, because a call is often refused some time after its arrival."""
-        self._wanted = max(self._wanted - 1, -MIN_ACCEPTS)
-        if not self._is_recovering:
-            self._is_recovering = True
-            self._server.loop.call_later(TICK_S, self._recover)
+        """Charge the budget. A debt is possible, because a call is often refused some time after its arrival."""
+        if self._budget == REFUSALS_AT_ONCE:
+            self._server.loop.call_later(TICK_S, self._refill)
+        self._budget = max(self._budget - 1, -OPEN_ACCEPTS)
 
-    def _recover(self) -> None:
-        self._wanted = min(self._wanted + REFUSALS_PER_TICK, self._server.max_accepts)
-        self.ask_for_calls(REFUSALS_PER_TICK)
-        self._is_recovering = self._wanted < self._server.max_accepts
-        if self._is_recovering:
-            self._server.loop.call_later(TICK_S, self._recover)
+    def _refill(self) -> None:
+        self._budget = min(self._budget + REFUSALS_PER_TICK, REFUSALS_AT_ONCE)
+        self._ask_for_calls()
+        if self._budget < REFUSALS_AT_ONCE:
+            self._server.loop.call_later(TICK_S, self._refill)
 
 
 class BurstServer:
@@ -173,7 +170,6 @@ class BurstServer:
     ) -> None:
         """A call with a queue reads its request in its turn. `max_pending_calls` is as in `QueueLimits`."""
         in_core = max(1, min(max_pending_calls // 2, MAX_CALLS_IN_CORE))
-        self.max_accepts = min(max(max_pending_calls // 2 - in_core, MIN_ACCEPTS), MAX_ACCEPTS)
         self.state = _State.NEW
         self.loop = asyncio.get_running_loop()
         self.limited_log = RateLimitedLogger(log)
@@ -185,11 +181,11 @@ class BurstServer:
         self._queues = queues
         self._unstarted: deque[_Call] = deque()
         """The calls without a queue. Thousands of streams arrive faster than they start, and must leave the core."""
-        self._max_unstarted = max(1, max_pending_calls - 2 * (in_core + self.max_accepts))
+        self._max_unstarted = max(1, max_pending_calls - 2 * in_core)
         self._services: list[grpc.GenericRpcHandler] = []
         self._methods: dict[bytes, _Method] = {}
         self._queue = cygrpc.CompletionQueue()
-        self._server = cygrpc.Server((*options, *pending_options(in_core, in_core)), False)
+        self._server = cygrpc.Server((*options, *pending_options(in_core, in_core, MAX_S_IN_CORE)), False)
         self._server.register_completion_queue(self._queue)
         self._server.register_method(PUBLISH)
         self._thread = threading.Thread(target=self._wait_for_events, name="grpc-events", daemon=True)
@@ -222,9 +218,9 @@ class BurstServer:
         self.state = _State.SERVING
         self._thread.start()
         queues = self._queue, self._queue
-        _Accepts(self, partial(self._server.request_call, *queues)).ask_for_calls(MIN_ACCEPTS)
+        _Accepts(self, partial(self._server.request_call, *queues))
         request_publish = partial(self._server.request_registered_call, *queues, PUBLISH)
-        _Accepts(self, request_publish, PUBLISH).ask_for_calls(MIN_ACCEPTS)
+        _Accepts(self, request_publish, PUBLISH)
 
     async def stop(self, grace: None) -> None:
         """End all calls with UNAVAILABLE, close the connections and the ports, and end the thread."""
@@ -267,7 +263,7 @@ class BurstServer:
                 events += 1
                 if events >= BURST_EVENTS + len(self._unstarted) or real_time.perf_counter() >= end_s:
                     break
-            for _ in range(min(len(self._unstarted), BURST_EVENTS)):
+            for _ in range(min(len(self._unstarted), BURST_STREAMS)):
                 call = self._unstarted.popleft()
                 self.tasks[call] = self.loop.create_task(call.serve_call())
         finally:
@@ -561,9 +557,10 @@ def _note_sent(sent: asyncio.Future[bool], event: Event) -> None:
         sent.set_result(event.success)
 
 
-def pending_options(soft_limit: int, hard_limit: int) -> Sequence[tuple[str, int]]:
+def pending_options(soft_limit: int, hard_limit: int, max_wait_s: int) -> Sequence[tuple[str, int]]:
     """Limit the calls that wait to be accepted. Between the limits gRPC cancels some at random, and above them all."""
     return [
         ("grpc.server.max_pending_requests", soft_limit),
         ("grpc.server.max_pending_requests_hard_limit", hard_limit),
+        ("grpc.server_max_unrequested_time_in_server", max_wait_s),
     ]
