@@ -67,10 +67,6 @@ class PartitionBatches(NamedTuple):
     """The id that the topic must have, or "" for any."""
 
 
-class PublishedBatches(PartitionBatches):
-    """Batches that a node has built for a Publish. Only these may have request ids, which belong to one principal."""
-
-
 class Produced(msgspec.Struct):
     """The outcome for one partition's batches."""
 
@@ -171,8 +167,9 @@ class ProduceService:
             await self._verify(caller, requests, transaction, deadline_s)
         for request in requests:
             await self._wait_for_pending_log(caller, request, deadline_s)
+            validate = self._slow_validation(caller, request) if may_take_long(request.batches) else None
             try:
-                validated = await self._validate_in_thread(caller, request)
+                validated = None if validate is None else await run_in_cpu_thread(validate)
             except OttlaError as error:
                 produced = Produced(request.topic, request.partition)
                 if sequences := sequence_range(connection_id, request.topic, request.partition, request.batches):
@@ -182,15 +179,6 @@ class ProduceService:
                 results.append(self._append_to_partition(caller, request, acks, connection_id, transaction, validated))
             await yield_budget.pause()
         return results
-
-    async def prepare_append(self, caller: Caller, request: PartitionBatches) -> Callable[[], Produced]:
-        """Do the slow parts of an append with acks=all, and return a function that does the rest in one step.
-
-        Raises the errors of validation.
-        """
-        await self._wait_for_pending_log(caller, request, asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S)
-        validated = await self._validate_in_thread(caller, request)
-        return partial(self._append_to_partition, caller, request, ACKS_ALL, NO_CONNECTION, None, validated)
 
     async def open_for_publish(
         self, caller: Caller, first: PartitionBatches, transaction: ProducerTransaction | None
@@ -231,6 +219,7 @@ class ProduceService:
     ) -> Produced | None:
         """Append with acks=all what `open_for_publish` has allowed. Errors are returned in the result.
 
+        Only these batches may have request ids, because a node has derived them from the caller's principal.
         Returns None, and appends nothing, if there are several batches and one is repeated or refused permanently.
         """
         produced = Produced(partition.topic, partition.identity.partition, began_ns=perf_counter_ns())
@@ -249,10 +238,6 @@ class ProduceService:
         if produced.done is not None:
             produced.done.cancel()
         return None
-
-    async def _validate_in_thread(self, caller: Caller, request: PartitionBatches) -> ValidatedBatches | None:
-        validate = self._slow_validation(caller, request) if may_take_long(request.batches) else None
-        return None if validate is None else await run_in_cpu_thread(validate)
 
     async def _verify(
         self, caller: Caller, requests: Sequence[PartitionBatches], transaction: ProducerTransaction, deadline_s: float
@@ -323,7 +308,7 @@ class ProduceService:
             produced.on_failure = partial(self._failed_batches.note_failure, sequences)
         try:
             partition = self.partition(caller, request)
-            if not isinstance(request, PublishedBatches) and has_request_id(request.batches):
+            if has_request_id(request.batches):
                 raise InvalidRecordError(f"producer ids from {FIRST_ID} on are reserved: get one from InitProducerId")
             if follows_failure:
                 # If the cause of that failure lasts, its error tells the client more.

@@ -59,7 +59,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.cluster.services.produce import Produced, ProduceService, PublishedBatches
+from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
@@ -180,13 +180,19 @@ class ConditionalLeader:
         return decisions
 
     async def _decide(self, sent: ConditionalBatches, request: ConditionalBatch, deadline_s: float) -> _Decision:
-        caller, batches = sent.caller, PublishedBatches(sent.topic, sent.partition, request.batch)
+        caller, batches = sent.caller, PartitionBatches(sent.topic, sent.partition, request.batch)
         header = validate_batch(request.batch)
         keys = await _decode(partial(keys_of, header), request.batch)
-        append = await self._produce.prepare_append(caller, batches)
+        partition, yield_budget = await self._produce.open_for_publish(caller, batches, None), YieldBudget()
+        valid, invalid = await self._produce.validate_each(partition, [request.batch], yield_budget, deadline_s)
         scan = KeyScan(f"{sent.topic}-{sent.partition}", request.position, header.producer_id, keys)
-        leader_epoch = self._produce.partition(caller, batches).leader().leader_epoch
-        steps, yield_budget = 0, YieldBudget()
+
+        def append() -> Produced:
+            commit = invalid.get(0) or self._produce.append_published(partition, [valid[0]], None)
+            assert commit is not None, "a single batch always gets a result"
+            return commit
+
+        leader_epoch, steps = partition.leader().leader_epoch, 0
         while True:
             self._authorizer.authorize(caller, "Read", TOPIC, sent.topic)
             partition = self._produce.partition(caller, batches)

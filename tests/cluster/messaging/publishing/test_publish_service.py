@@ -230,8 +230,7 @@ async def test_a_conditional_publish_that_times_out_or_scans_does_not_lengthen_l
 
     async def publish_to_stuck_partition() -> None:
         async with leader.next_round() as note_appends:
-            append = await produce.prepare_append(ANYBODY, PartitionBatches("t", 1, batch(b"never")))
-            note_appends(appends := [append()])
+            note_appends(appends := produce.append_records(ANYBODY, [PartitionBatches("t", 1, batch(b"never"))], -1))
             await produce.wait_for_replicas(appends, 10 * COMMIT_S)
 
     await publish_to_stuck_partition()
