@@ -10,14 +10,17 @@ from pathlib import Path
 from ottla.cli import common
 from ottla.cli.lines import LINE_BYTES_MAX, lines
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
 from ottla.client.bulk_sender import BulkSender, record_size
 from ottla.client.claim_checks.claim_check import has_claim_check
-from ottla.client.errors import ClientError
+from ottla.client.errors import DENIALS, BrokerError, ClientError
 from ottla.client.json_records import JsonRecord
 from ottla.client.producer import Producer
+from ottla.common.clock import wall_ms
 from ottla.common.concurrency import run_until_first_ends
 from ottla.errors import OttlaError
+from ottla.records.batch import NO_TIMESTAMP
 from ottla.records.record import Header
 
 JSON_GROWTH = 7
@@ -53,11 +56,13 @@ class LineProducer:
             async for chunk in lines(file, max_bytes, on_read):
                 yield chunk
 
-    async def check(self, file: Path) -> None:
+    async def check(self, file: Path, admin: Admin) -> None:
         """Raise ClientError for the first line of a file that cannot be sent. It sends nothing."""
+        timestamps = await _accepted_timestamps(admin, self._topic)
         try:
             async for chunk in self.read(file, "checking"):
-                deque(self._records(chunk, is_check=True), maxlen=0)
+                for record in self._records(chunk):
+                    self._check_record(record, timestamps)
         except ClientError as error:
             raise ClientError(f"{error}. Nothing was sent") from error
         self._number = 0
@@ -123,24 +128,30 @@ class LineProducer:
         await sender.wait_for_room()
         self._print_offsets()
 
-    def _records(self, chunk: Sequence[bytes], *, is_check: bool = False) -> Iterator[JsonRecord]:
+    def _records(self, chunk: Sequence[bytes]) -> Iterator[JsonRecord]:
         try:
             for line in chunk:
                 self._number += 1
                 if (record := self._parse(line)) is not None:
-                    if is_check:
-                        self._check_record(record)
                     yield record
         except ClientError as error:
             raise ClientError(f"line {self._number}: {error}") from error
 
-    def _check_record(self, record: JsonRecord) -> None:
-        producer = self._producer
-        if record.headers and has_claim_check(record):
-            producer.values.accept(record.topic, record)
-        stays_inline = not producer.stores_large_values
-        size = record_size(record.key, record.value if stays_inline else None, record.headers)
-        producer.check_fits(self._topic, record.partition, size)
+    def _check_record(self, record: JsonRecord, timestamps: range) -> None:
+        producer, timestamp_ms = self._producer, record.timestamp_ms
+        if timestamp_ms is not None and timestamp_ms != NO_TIMESTAMP and timestamp_ms not in timestamps:
+            limit = f"message.timestamp.{'before' if timestamp_ms < timestamps.start else 'after'}.max.ms"
+            raise ClientError(
+                f"line {self._number}: {self._topic} refuses the timestamp {timestamp_ms}: give milliseconds since "
+                f"1970, or raise the topic's {limit}"
+            )
+        size = record_size(record.key, None if producer.stores_large_values else record.value, record.headers)
+        try:
+            if record.headers and has_claim_check(record):
+                producer.values.accept(record.topic, record)
+            producer.check_fits(self._topic, record.partition, size)
+        except ClientError as error:
+            raise ClientError(f"line {self._number}: {error}") from error
 
     def _print_offsets(self) -> None:
         stored = []
@@ -150,6 +161,20 @@ class LineProducer:
         if stored:
             sys.stdout.write("".join(stored))
             sys.stdout.flush()
+
+
+async def _accepted_timestamps(admin: Admin, topic: str) -> range:
+    """Return all timestamps if the topic replaces them, or its settings may not be described."""
+    try:
+        settings = {entry.name: entry.value for entry in await admin.topic_configs(topic)}
+    except BrokerError as error:
+        if error.code not in DENIALS:
+            raise
+        settings = {}
+    if settings.get("message.timestamp.type") != "CreateTime":
+        return range(-(2**63), 2**63)
+    before_ms, after_ms = (int(settings[f"message.timestamp.{side}.max.ms"]) for side in ("before", "after"))
+    return range(wall_ms() - before_ms, wall_ms() + after_ms + 1)
 
 
 @contextmanager

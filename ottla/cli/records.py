@@ -5,6 +5,7 @@ import re
 import sys
 from collections.abc import AsyncIterator, Iterator
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -141,7 +142,7 @@ def produce(
             await producer.partitions_for(topic)
             lines = LineProducer(producer, topic, parse, prints_offsets=json)
             if (records or protobuf) and file is not None and file.is_file():
-                await lines.check(file)
+                await common.with_admin(bootstrap, partial(lines.check, file))
             return await lines.send(_arguments(values) if values else lines.read(file))
 
     sent = common.run(work())

@@ -444,6 +444,11 @@ def _no_broker(failures: Mapping[str, grpc.aio.AioRpcError]) -> NoBrokerError:
         absent = f"; no response from {causes}" if silent else ""
         others = f"; {len(refusals) - 1} more refused the request, too" if len(refusals) > 1 else ""
         return NoBrokerError(refusals[0] + others + absent)
+    if "Hostname Verification" in causes:
+        return NoBrokerError(
+            f"no broker responds ({causes}): the node advertises a name that its certificate lacks; add it to the "
+            "certificate, or change advertised.listeners"
+        )
     return NoBrokerError(
         f"no broker responds ({causes}): check that the nodes are up and that these are gRPC addresses, not Kafka "
         "addresses; `ottla cluster check --wait 30s` waits for nodes that are still starting"

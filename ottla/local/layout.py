@@ -12,6 +12,7 @@ A secure cluster also has the files of `security_files`.
 import json
 import os
 import re
+import socket
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -33,6 +34,7 @@ HTTP_OFFSET = 300
 NODES_MAX = 99
 LISTENERS = ("GRPC", "HTTP", "KAFKA", "PEER")
 IDENTITY_KEYS = ("node.id", "log.dir", "listeners", "controller.quorum.voters")
+_WILDCARD = re.compile(r"://(0\.0\.0\.0|\[::\])?:(?=\d)")
 
 
 class LocalNode(msgspec.Struct, frozen=True):
@@ -74,8 +76,8 @@ class LocalNode(msgspec.Struct, frozen=True):
         return [f"{key}={value}" for key, value in self.settings().items() if key in keys] if keys else []
 
     def addresses(self) -> dict[str, str]:
-        """Return listener name -> host:port."""
-        listeners = str(self.settings().get("listeners", ""))
+        """Return listener name -> the host:port at which this machine reaches it."""
+        listeners = _WILDCARD.sub(f"://{HOST}:", str(self.settings().get("listeners", "")))
         return dict(part.strip().split("://", 1) for part in listeners.split(",") if "://" in part)
 
     def uses_tls(self, listener: str) -> bool:
@@ -147,7 +149,9 @@ def write_configs(
     # Check the settings before the directory is created.
     load(None, {}, (f"{key}={value}" for key, value in contents[0].items()))
     if secure:
-        security.create_secrets(node.node_id for node in new_nodes)
+        # A listener on all addresses advertises the machine's name.
+        hosts = [socket.gethostname()] if _WILDCARD.search(str(contents[0]["listeners"])) else []
+        security.create_secrets((node.node_id for node in new_nodes), hosts)
         for node in new_nodes:
             # The folder may have existed and be public. The data includes records and SCRAM credentials.
             (node.folder / f"node{node.node_id}").mkdir(mode=0o700, exist_ok=True)

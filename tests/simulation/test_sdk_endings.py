@@ -184,6 +184,28 @@ async def catches_around_a_stream(consumer: ottla.Consumer, records: list[Any]) 
         await fails_in_a_stream(consumer, records)
 
 
+async def breaks_in_a_handler(consumer: ottla.Consumer, records: list[Any]) -> None:
+    consumer.seek(PARTITIONS[0], 2)
+    async for record in consumer:
+        try:
+            if record.offset == 7:
+                await fails(consumer, records)
+        except DatabaseError as error:
+            records.append(error)
+            break
+
+
+async def returns_in_a_handler(consumer: ottla.Consumer, records: list[Any]) -> Any:
+    consumer.seek(PARTITIONS[0], 2)
+    async for record in consumer:
+        try:
+            if record.offset == 7:
+                await fails(consumer, records)
+        except DatabaseError:
+            return record
+    return None
+
+
 async def times_out_in_a_stream(consumer: ottla.Consumer, _: list[Any]) -> None:
     consumer.seek(PARTITIONS[0], 2)
     with suppress(TimeoutError):
@@ -254,6 +276,8 @@ async def committed_after(program: Any, cluster: Cluster) -> int:
         (breaks_a_stream, 8),
         (returns_from_a_stream, 8),
         (catches_around_a_stream, 7),
+        (breaks_in_a_handler, 7),
+        (returns_in_a_handler, 7),
         (times_out_in_a_stream, 7),
         (times_out_after_a_stream, 10),
         (steers_a_stream, 8),

@@ -5,22 +5,23 @@ loop over the records that was left early, and an exception on its way through t
 group read records again.
 
 A loop over the consumer itself never finishes. The program means to end it with `break` or `return`, after its record.
-An exception leaves that record unprocessed, and is often caught before the consumer closes. Python tells an iterator
-nothing about the difference, but the instruction that drops the iterator shows it. Where that is not recognized, the
-record is read again.
+An exception leaves that record unprocessed, and is often caught before the consumer closes, around the loop or with a
+`break` in its handler. Python tells an iterator nothing about the difference, but the instructions that drop the
+iterator show it. Where they are not recognized, the record is read again.
 """
 
 import dis
 import inspect
 import weakref
 from collections.abc import Iterable, Iterator, Sequence
+from types import FrameType
 from typing import Any, TypeVar
 
 from ottla.client.records import ConsumerRecord, TopicPartition
 
 T = TypeVar("T")
 
-_LEAVES_LOOP = ("POP_TOP", "POP_ITER")
+_DROPS_ITERATOR = ("POP_TOP", "POP_ITER")
 """The instructions with which `break` and `return` drop an iterator."""
 
 
@@ -74,7 +75,7 @@ class LastPoll:
     def _note_end_of_loop(self, _: object) -> None:
         here = inspect.currentframe()
         if here is not None and (program := here.f_back) is not None:
-            self._is_in_loop &= dis.opname[program.f_code.co_code[program.f_lasti]] not in _LEAVES_LOOP
+            self._is_in_loop &= not _leaves_on_purpose(program)
 
     def note_leaving(self, error: BaseException | None, outer_error: BaseException | None) -> None:
         """Note the exception with which the program leaves its group, if any. One that it was handling already when it
@@ -105,6 +106,18 @@ class LastPoll:
         for item in items:
             offsets.setdefault(*_first_position(item))
         return {partition: offset for partition, offset in offsets.items() if partition not in self._sought}
+
+
+def _leaves_on_purpose(frame: FrameType) -> bool:
+    """Return whether a frame executes a `break` or a `return`, and not from within an `except` block."""
+    if dis.opname[frame.f_code.co_code[frame.f_lasti]] not in _DROPS_ITERATOR:
+        return False
+    on_line = (
+        each
+        for each in dis.get_instructions(frame.f_code)
+        if each.positions and each.positions.lineno == frame.f_lineno
+    )
+    return all(each.opname != "POP_EXCEPT" for each in on_line if each.offset < frame.f_lasti)
 
 
 def _first_position(item: Any) -> tuple[TopicPartition, int]:

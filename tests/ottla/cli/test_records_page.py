@@ -48,9 +48,12 @@ def test_the_page(ottla_cluster, shell):
     assert records_of(ottla_cluster.grpc, "restored") == records_of(ottla_cluster.grpc, "orders-2") == orders
 
     topic, typed = ottla_cluster.topic(), re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)[0]
-    Path("typed").write_text(re.sub(r"\d{13}", "1", typed), "utf-16", newline="\r\n")
+    typed = re.sub(r"\d{13}", "1", typed)
+    Path("typed").write_text(typed, "utf-16", newline="\r\n")
     Path("bad").write_text(typed + '\n{"valeu":1}\n', "utf-8")
     assert re.search(r"line 5: .*valeu.* Nothing was sent", shell(f"ottla produce {topic} --records bad", 1))
+    Path("bad").write_text(typed + '{"value":1,"timestamp_ms":1798761600000000}', "utf-8")
+    assert re.search(r"line 4: .*after.max.ms. Nothing was sent", shell(f"ottla produce {topic} --records bad", 1))
     shell(f"ottla produce {topic} --records - < typed")
     values = [record[2] for record in records_of(ottla_cluster.grpc, topic)]
     assert values == [b'{"customer":"bert","price":1.10}', b"apple", b"\xff\xd8\xff"]

@@ -6,6 +6,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 from typer.testing import CliRunner
 
 from ottla.cli.main.program import app
@@ -15,6 +16,7 @@ from ottla.cluster.settings.node_config import load
 from ottla.cluster.settings.security_protocols import insecure_listeners
 from ottla.common.secret import Secret
 from ottla.local.cluster import LocalCluster
+from ottla.local.layout import write_configs
 from ottla.local.ports import free_base_port
 from tests.support.tracked import ROOT
 
@@ -66,3 +68,15 @@ def test_the_data_of_a_secure_cluster_is_private_in_a_public_folder(tmp_path: Pa
 def test_insecure_containers_publish_their_ports_only_on_loopback(name: str) -> None:
     text = (ROOT / name).read_text(encoding="utf-8").replace("${OTTLA_HOST:-127.0.0.1}", "127.0.0.1")
     assert set(re.findall(r"""(?:- |-p |")([\d.]+:)?\d{4,5}:\d{4,5}\b""", text)) == {"127.0.0.1:"}
+
+
+@pytest.mark.parametrize("host", ["[::]", "0.0.0.0", ""])
+def test_a_listener_on_all_addresses_is_reached_at_names_of_its_certificate(tmp_path, monkeypatch, host):
+    monkeypatch.setattr("socket.gethostname", lambda: "laptop")
+    (node,) = write_configs(
+        tmp_path, 1, 20000, {"listeners": f"GRPC://{host}:20001,PEER://127.0.0.1:20101"}, secure=True
+    )
+    certificate = x509.load_pem_x509_certificate((tmp_path / "certs/node1.pem").read_bytes())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert node.grpc == "127.0.0.1:20001"
+    assert {"127.0.0.1", "laptop"} <= {str(name.value) for name in names}
