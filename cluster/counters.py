@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Collection, Container
 
+from ottla.cluster.client_traffic import ClientTraffic
 from ottla.common.histogram import Durations
 from ottla.errors import ErrorCode
 
@@ -45,6 +46,7 @@ class TrafficCounters:
         """Counts failures for topics that this node does not serve, and everything for deleted topics."""
         self.errors: Counter[ErrorCode] = Counter()
         """The errors of all requests, one for each partition or other item that has failed."""
+        self.clients = ClientTraffic()
 
     def served(self, topic: str) -> TopicCounters:
         """Return the counters of a topic that this node has just served."""

@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import Iterable, Mapping
 
+from ottla.cluster.console.history.call_metrics import ConsoleCallMetrics
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
+from ottla.cluster.listeners.grpc.metrics import NO_METRICS
 from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.connect import CALLS_MAX, ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_pages
@@ -62,10 +64,15 @@ class HttpEndpoints:
             "/readyz": starting,
             "/startupz": StartupPage(None, hides_reason=self._hides_reasons),
         }
-        self._calls = ConnectCalls()
-        self._origins = AllowedOrigins(config.http_allowed_origins.replace(",", " ").split())
-        self._read = HttpRead(security, self._origins, self._calls.capacity)
         self.console = NodeConsole(config, node_security)
+        self.call_metrics = (
+            ConsoleCallMetrics(self.console.client_streams, self.counters.traffic)
+            if config.console_enable
+            else NO_METRICS
+        )
+        self._calls = ConnectCalls(self.call_metrics)
+        self._origins = AllowedOrigins(config.http_allowed_origins.replace(",", " ").split())
+        self._read = HttpRead(security, self._origins, self._calls.capacity, self.call_metrics)
 
     async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
         """Serve until cancelled. Requests may use the host names of the `advertised` endpoints."""

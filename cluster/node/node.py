@@ -9,7 +9,6 @@ from typing import NamedTuple
 import msgspec
 
 from ottla.cluster.console.forwarded_calls import ForwardedLogins
-from ottla.cluster.console.history.call_metrics import ConsoleCallMetrics
 from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
@@ -261,8 +260,7 @@ class Node:
         http: HttpEndpoints,
         network: NodeNetwork,
     ) -> None:
-        lifecycle, counters, streams = Lifecycle(broker), http.counters, http.console.client_streams
-        metrics = ConsoleCallMetrics(streams, counters.traffic.errors) if self._config.console_enable else None
+        lifecycle, counters, metrics = Lifecycle(broker), http.counters, http.call_metrics
         topics = InitialTopics(broker, self._config.translation.topics if self._config.translation else ())
         async with asyncio.TaskGroup() as tasks:
             running = tasks.create_task(lifecycle.run_broker())

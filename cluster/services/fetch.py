@@ -149,6 +149,7 @@ class FetchService:
         self._partitions = partitions
         self._find = partitions.find
         self._traffic = traffic or TrafficCounters()
+        self.clients = self._traffic.clients
 
     def partition(self, caller: Caller, topic: str, index: int) -> Partition:
         """Return a partition that the caller may read. Raises the errors of ServedPartitions.find."""

@@ -59,6 +59,7 @@ class Interceptor:
         self.produce: ProduceResponder = _Produce(node.produce, active)
         self.idle_polls: IdlePollResponder = _AllPolls()
         self.lease_expired_s = node.lease_expired_s
+        self.clients = node.clients
         self.header = node.header
         self.api_versions = node.api_versions
         self.connection_lost = node.connection_lost

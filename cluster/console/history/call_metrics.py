@@ -1,44 +1,78 @@
-"""Counts the streams of gRPC clients, and their errors: those that end a call, and those in its response."""
+"""Counts the calls of ottla.v1 by client, their streams, and their errors: those that end a call, and those in its
+response.
+"""
 
-from collections import Counter
+from collections.abc import Iterator
 from functools import cache
+from typing import Any
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
+from ottla.cluster.client_traffic import ClientKey
 from ottla.cluster.console.history.client_streams import ClientStreams
-from ottla.cluster.counters import COUNTED_ITEMS_MAX
+from ottla.cluster.counters import COUNTED_ITEMS_MAX, TrafficCounters
 from ottla.cluster.listeners.grpc.caller import Context
-from ottla.cluster.listeners.grpc.dispatcher import CallMetrics
+from ottla.cluster.listeners.grpc.metrics import CallMetrics, topic_of
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
-from ottla.v1 import common_pb2, log_pb2, messaging_pb2
+from ottla.v1 import common_pb2, log_pb2
 
-COUNTED_BY_SERVICES = (log_pb2.ProduceResponse, log_pb2.FetchResponse, messaging_pb2.PublishResponse)
+COUNTED_BY_SERVICES = (
+    log_pb2.ProduceResponse,
+    log_pb2.FetchResponse,
+    log_pb2.StreamProduceResponse,
+    log_pb2.StreamFetchResponse,
+)
+"""The services add the errors of these responses to the node's total, but do not know the client."""
 
 
 class ConsoleCallMetrics(CallMetrics):
-    """Counts what the console shows about the calls of the gRPC listeners."""
+    """Counts what the console shows about the calls of the gRPC and HTTP listeners."""
 
-    def __init__(self, streams: ClientStreams, errors: Counter[ErrorCode]) -> None:
+    def __init__(self, streams: ClientStreams, traffic: TrafficCounters) -> None:
         self._streams = streams
-        self._errors = errors
+        self._errors = traffic.errors
+        self._clients = traffic.clients
+
+    def count_call(self, caller: Caller, context: Context, /) -> ClientKey:
+        """Count a gRPC call as a request, and return its client."""
+        agent = ""
+        metadata: Any = context.invocation_metadata() or ()
+        for key, value in metadata:
+            if key == "user-agent":
+                agent = value
+        client = caller.principal, caller.host, agent, caller.listener
+        self._clients[client].requests += 1
+        return client
+
+    def count_received(self, client: ClientKey, size: int, requests: int = 0) -> None:
+        """Count bytes from a client, and the requests that `count_call` does not see."""
+        counts = self._clients[client]
+        counts.requests += requests
+        counts.bytes_in += size
 
     def count_stream(self, caller: Caller, context: Context) -> None:
         """Count a stream until the task that serves it ends."""
         self._streams.add_stream(caller, context)
 
-    def count_error(self, error: OttlaError) -> None:
+    def count_response(self, client: ClientKey, response: Message, size: int) -> None:
+        """Count a response, and the errors of its items."""
+        self._clients[client].bytes_out += size
+        if _fields_with_errors(response.DESCRIPTOR):
+            for code, topic in _item_errors(response):
+                self._clients.count_error(client, code, topic)
+                if not isinstance(response, COUNTED_BY_SERVICES):
+                    self._errors[code] += 1
+
+    def count_error(self, client: ClientKey, error: OttlaError, topic: str) -> None:
         """Count the error that has ended a call."""
         self._errors[error.code] += 1
-
-    def count_item_errors(self, response: Message | None) -> None:
-        """Count the errors in a response, unless a service has counted them."""
-        if response is not None and not isinstance(response, COUNTED_BY_SERVICES):
-            _count_items(response, self._errors)
+        self._clients.count_error(client, error.code, topic)
 
 
-def _count_items(response: Message, errors: Counter[ErrorCode]) -> None:
+def _item_errors(response: Message) -> Iterator[tuple[ErrorCode, str]]:
+    """Yield the code and the topic of each failed item."""
     items = [response]
     for item in items:
         for field in _fields_with_errors(item.DESCRIPTOR):
@@ -47,7 +81,8 @@ def _count_items(response: Message, errors: Counter[ErrorCode]) -> None:
             elif item.HasField(field.name):
                 value = getattr(item, field.name)
                 if isinstance(value, common_pb2.Error):
-                    errors[ErrorCode(value.code or ErrorCode.UNKNOWN_SERVER_ERROR)] += 1
+                    topic = getattr(item, "name", "") if "Topic" in item.DESCRIPTOR.name else ""
+                    yield ErrorCode(value.code or ErrorCode.UNKNOWN_SERVER_ERROR), topic or topic_of(item)
                 else:
                     items.append(value)
 

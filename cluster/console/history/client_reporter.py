@@ -1,13 +1,20 @@
-"""Reports the clients of this node: their connections, their throttling and their errors."""
+"""Reports the clients of this node: their connections, their traffic, their throttling and their errors."""
 
-from ottla.cluster.console.history.messages import ClientConnections, NodeClients, ThrottledClient
+from ottla.cluster.client_traffic import NAME_MAX, ClientCounts, ClientKey
+from ottla.cluster.console.history.messages import (
+    ClientConnections,
+    ClientError,
+    ClientLoad,
+    NodeClients,
+    ThrottledClient,
+    TrafficAmounts,
+)
 from ottla.cluster.console.history.observed_node import ObservedNode
 from ottla.cluster.console.history.series import HOUR_S, SeriesKey, SeriesStore
 from ottla.cluster.event_loop.slices import in_slices
 
 CLIENTS_MAX = 500
 """Clients choose their names, so the lists and the names are limited."""
-NAME_MAX = 100
 HOSTS_MAX = 5
 
 
@@ -26,7 +33,18 @@ async def report_clients(node: ObservedNode, store: SeriesStore) -> NodeClients:
         alike.connections += 1
         if len(alike.hosts) < HOSTS_MAX and caller.host not in alike.hosts:
             alike.hosts.append(caller.host)
-    return NodeClients(list(clients.values()), unlisted, await _throttled(node), _errors(node, store))
+    # Without a pause, because a row may be added to the rest at any time.
+    table = node.counters.traffic.clients
+    traffic, rest = [_load(node, *row) for row in table.items()], _load(node, ("", "", "", ""), table.rest)
+    return NodeClients(list(clients.values()), unlisted, await _throttled(node), _errors(node, store), traffic, rest)
+
+
+def _load(node: ObservedNode, client: ClientKey, counts: ClientCounts) -> ClientLoad:
+    now_s, last_error = node.clock.now_s(), None
+    if error := counts.last_error:
+        last_error = ClientError(node.clock.wall_ms() - int((now_s - error.at_s) * 1000), error.code.name, error.topic)
+    per_s = node.counters.traffic.clients.rates_of(counts, now_s)
+    return ClientLoad(*client, TrafficAmounts(*counts.total), TrafficAmounts(*per_s), last_error)
 
 
 async def _throttled(node: ObservedNode) -> list[ThrottledClient]:

@@ -126,6 +126,37 @@ class ThrottledClient(Struct, frozen=True):
     last_throttled_ms: int
 
 
+class TrafficAmounts(Struct, frozen=True):
+    """bytes_in: from the client. errors: failed requests, or failed items of one."""
+
+    requests: float = 0
+    bytes_in: float = 0
+    bytes_out: float = 0
+    errors: float = 0
+
+
+class ClientError(Struct, frozen=True):
+    """topic: "" if the request has named none or several, or if the caller may not describe it."""
+
+    time_ms: int
+    code: str
+    topic: str
+
+
+class ClientLoad(Struct, frozen=True):
+    """What one client has caused. name: its client id or user agent. total: since the nodes started. per_s: in the
+    last five to ten seconds.
+    """
+
+    principal: str = ""
+    host: str = ""
+    name: str = ""
+    listener: str = ""
+    total: TrafficAmounts = TrafficAmounts()
+    per_s: TrafficAmounts = TrafficAmounts()
+    last_error: ClientError | None = None
+
+
 class NodeClients(Struct, frozen=True):
     """The clients of one node."""
 
@@ -135,6 +166,9 @@ class NodeClients(Struct, frozen=True):
     throttled: list[ThrottledClient]
     errors: dict[str, int]
     """The errors of the last hour, by code."""
+    traffic: list[ClientLoad] = []
+    other_traffic: ClientLoad | None = None
+    """The sum of the clients that are not in `traffic`; None from a release that does not count by client."""
 
 
 class NodeSupportFiles(Struct, frozen=True):

@@ -83,6 +83,7 @@ class NodeSampler:
         self._node = node
         self.store = SeriesStore()
         self.started_ms = node.clock.wall_ms()
+        node.counters.traffic.clients.advance_time(node.clock.now_s())
         self._recent = SampleSeries(RECENT_S)
         self._coarse = SampleSeries(HOUR_S)
         self._disk_used = UNKNOWN
@@ -104,6 +105,7 @@ class NodeSampler:
         second = int(now_s)
         if second == self._recent.last_s:
             return
+        self._node.counters.traffic.clients.advance_time(self._node.clock.now_s())
         coarse_s = second - second % COARSE_STEP_S
         is_coarse_due = coarse_s != self._coarse.last_s
         if is_coarse_due:

@@ -7,8 +7,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ottla.cluster.console.history.client_reporter import CLIENTS_MAX, HOSTS_MAX
-from ottla.cluster.console.history.messages import ClientConnections, GetNodeClients, ThrottledClient
+from ottla.cluster.console.history.messages import ClientConnections, ClientLoad, GetNodeClients, ThrottledClient
 from ottla.cluster.console.routes import NoParameters, route
+from ottla.cluster.console.views.caller_rights import CallerRights
+from ottla.cluster.console.views.client_loads import busiest_clients
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.event_loop.slices import in_slices
@@ -26,7 +28,8 @@ class ClientActivity(Struct, frozen=True):
     """The clients of all nodes.
 
     clients: Kafka connections, and gRPC connections with an open stream. unlisted: connections beyond the list's limit.
-    errors: of Kafka and gRPC requests in the last hour, by code. throttled: in the last hour.
+    errors: of all requests in the last hour, by code. throttled: in the last hour. traffic: the busiest clients of all
+    protocols. other_traffic: the sum of all others. uncounted_nodes: their release does not count by client.
     """
 
     clients: list[ClientConnections]
@@ -34,6 +37,9 @@ class ClientActivity(Struct, frozen=True):
     errors: dict[str, int]
     throttled: list[ThrottledClient]
     missing_nodes: list[int]
+    traffic: list[ClientLoad]
+    other_traffic: ClientLoad
+    uncounted_nodes: list[int]
     quotas: list[ConfiguredQuota] | None = None
 
 
@@ -46,13 +52,18 @@ class ClientViews:
 
     @route("GET", "/clients")
     async def list_clients(self, caller: Caller, _request: NoParameters) -> ClientActivity:
-        """List connections by client id and software, and errors. Without the right to describe quotas, `quotas` is
+        """List the traffic, connections and errors of clients. Without the right to describe quotas, `quotas` is
         None and `throttled` is empty.
         """
         rights = self._sources.rights_of(caller)
         rights.require_cluster_right("/api/v1/clients")
         state = await self._sources.survey.current_state()
         activity = await self._results.get_result(None, state.at_ms, self._collect_activity)
+        activity = replace(
+            activity,
+            traffic=[_visible(load, rights) for load in activity.traffic],
+            other_traffic=_visible(activity.other_traffic, rights),
+        )
         return (
             activity
             if rights.has_cluster_right("DescribeClientQuotas")
@@ -70,11 +81,23 @@ class ClientViews:
             total.hosts = sorted({*total.hosts, *client.hosts})[:HOSTS_MAX]
         clients = sorted(alike.values(), key=lambda client: -client.connections)
         quotas = islice(self._sources.node.metadata.image.quotas.items(), CLIENTS_MAX)
+        traffic, other_traffic = await busiest_clients(nodes)
         return ClientActivity(
             clients=clients[:CLIENTS_MAX],
             unlisted=sum(node.unlisted for node in nodes) + sum(client.connections for client in clients[CLIENTS_MAX:]),
             errors=dict(sum((Counter(node.errors) for node in nodes), Counter[str]()).most_common()),
             throttled=[throttled for node in nodes for throttled in node.throttled],
             missing_nodes=missing,
+            traffic=traffic,
+            other_traffic=other_traffic,
+            uncounted_nodes=[
+                node_id for node_id, reply in replies.items() if reply.clients and reply.clients.other_traffic is None
+            ],
             quotas=[ConfiguredQuota(dict(entity), dict(rates)) for entity, rates in quotas],
         )
+
+
+def _visible(load: ClientLoad, rights: CallerRights) -> ClientLoad:
+    if load.last_error is None or rights.sees_topic(load.last_error.topic):
+        return load
+    return replace(load, last_error=replace(load.last_error, topic=""))

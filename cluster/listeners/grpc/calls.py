@@ -7,10 +7,12 @@ from typing import Any, Generic, TypeVar, cast
 import grpc.aio
 from google.protobuf.message import Message
 
+from ottla.cluster.client_traffic import ClientKey
 from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.limits.decoding import decode_request
 from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamSlot
 from ottla.cluster.listeners.grpc.limits.throttling import CallThrottle
+from ottla.cluster.listeners.grpc.metrics import NO_METRICS, NOBODY, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import Method
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -71,6 +73,17 @@ class Stream(Call, Generic[RequestT, ResponseT]):
         self._decoding_error: OttlaError | None = None
         self.is_throttled = False
         """Whether a write has sent its response, and now waits for the client's quota."""
+        self._metrics, self._client = NO_METRICS, NOBODY
+        self._topic: str | None = None
+
+    @property
+    def topic(self) -> str:
+        """The topic of the requests so far; "" if they have named none, or several."""
+        return self._topic or ""
+
+    def count_messages(self, metrics: CallMetrics, client: ClientKey) -> None:
+        """Count all further messages. The first request was counted with its call."""
+        self._metrics, self._client = metrics, client
 
     async def read(self) -> RequestT | None:
         """Return the next request; None at the end of the stream.
@@ -91,6 +104,9 @@ class Stream(Call, Generic[RequestT, ResponseT]):
         except OttlaError as error:
             self._decoding_error = error.with_traceback(None)
             return None
+        self._metrics.count_received(self._client, len(data), 0 if is_first else 1)
+        if (topic := topic_of(request)) and topic != self._topic:
+            self._topic = topic if self._topic is None else ""
         if has_quota:
             self._throttle.charge_message(PRODUCER_BYTE_RATE, request)
         return cast("RequestT", request)
@@ -123,6 +139,7 @@ class Stream(Call, Generic[RequestT, ResponseT]):
 
     def write(self, response: ResponseT) -> Awaitable[None]:
         """Send a response. The pause follows it, so that the next response is built with the newest ACLs."""
+        self._metrics.count_response(self._client, response, response.ByteSize())
         if self._method.quota != CONSUMER_BYTE_RATE or self._quotas.is_empty:
             return self._context.write(response)
         return self._write_within_quota(response)

@@ -2,7 +2,7 @@
 
 A node runs one of two gRPC servers: our burst server (`transport/`), or grpc.aio's as a fallback. Both enter at
 `serve_unary` or `serve_stream`, and so do the simulator and the calls that a console forwards. The HTTP listener has
-its own logins, formats and status codes, and enters at `answer_request`.
+its own logins, formats, metrics and status codes, and enters at `answer_request`.
 
 Steps and handlers refuse a call by raising an OttlaError, which the last step sends to the client. A call is cancelled
 at any step when its client leaves or its deadline passes.
@@ -20,9 +20,10 @@ from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.guards import CallHandler
 from ottla.cluster.listeners.grpc.limits.bounds import check_entries, check_nested_limits
 from ottla.cluster.listeners.grpc.limits.decoding import decode_request
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter, StreamSlot
+from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.limits.throttling import DELAY_MAX_S, CallThrottle
 from ottla.cluster.listeners.grpc.logins import Logins
+from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard, Queue
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.authorization.authorizer import Authorizer
@@ -45,20 +46,22 @@ class Dispatcher:
         quotas: ClientQuotas,
         capacity: "Capacity",
         streams: StreamLimiter | None = None,
-        metrics: "CallMetrics | None" = None,
+        metrics: CallMetrics | None = None,
     ) -> None:
         """A node's gRPC listeners share `capacity` and `streams`."""
         self.streams = streams or StreamLimiter()
         self._authorizer = authorizer
         self._quotas = quotas
         self._capacity = capacity
-        self._metrics = metrics or CallMetrics()
+        self._metrics = metrics or NO_METRICS
 
     async def serve_unary(self, logins: Logins, method: Method, handler: UnaryHandler, context: Context) -> Message:
         """Serve a call with one request and one response."""
+        client = request = None
         try:
             # 1. Login. It comes first, so that the node never reads the request of a stranger.
             caller, _ = await logins.log_in_call(method.name, context)
+            client = self._metrics.count_call(caller, context)
 
             # 2. Admission. On the burst server, this read waits for the call's turn in `method.queue`. If the node is
             # overloaded, the server itself ends the call: here, or before the login if it can already tell.
@@ -66,29 +69,30 @@ class Dispatcher:
 
             # 3. Decoding, unless the request is too large. The bytes are freed, because the call may take long.
             request = await decode_request(method.request_type, data, method.max_bytes)
+            self._metrics.count_received(client, len(data))
             del data
 
-            # 4. Limits, 5. quota, 6. authorization, 7. handler and 8. metrics follow below. The queue counts neither a
-            # long poll nor a response that its client does not read, so these count like streams.
+            # 4. Limits, 5. quota, 6. authorization and 7. handler follow below. The queue counts neither a long poll
+            # nor a response that its client does not read, so these count like streams.
             self.streams.check_unread_responses(caller.principal)
-            call, slot = Call(caller, context), self._open_slot(caller) if method.queue is Queue.LONG_POLL else None
+            call = Call(caller, context)
+            slot = self.streams.open_slot(caller.principal) if method.queue is Queue.LONG_POLL else None
             try:
                 response = await self.answer_request(method, caller, request, lambda allowed: handler(allowed, call))
             finally:
                 if slot is not None:
                     slot.close()
-            self.streams.count_response(caller.principal, response.ByteSize())
+
+            # 8. Metrics: the response with the errors of its items, or else the error of steps 2 to 7.
+            size = response.ByteSize()
+            self.streams.count_response(caller.principal, size)
+            self._metrics.count_response(client, response, size)
         except OttlaError as error:
+            if client is not None:
+                self._metrics.count_error(client, error, topic_of(request))
             # 9. Translation of errors, to a gRPC status with details.
             await abort(context, error)
         return response
-
-    def _open_slot(self, caller: Caller) -> StreamSlot:
-        try:
-            return self.streams.open_slot(caller.principal)
-        except OttlaError as error:
-            self._metrics.count_error(error)
-            raise
 
     async def answer_request(self, method: Method, caller: Caller, request: Message, handler: CallHandler) -> Message:
         """Return the response to a decoded request, for gRPC and for HTTP. Raises OttlaError."""
@@ -113,31 +117,29 @@ class Dispatcher:
 
             # 7. Handler. Its time and the call's bytes count towards the quota.
             response: Message = await (work if throttle is None else throttle.run_and_charge(request, work))
-        except OttlaError as error:
-            # 8. Metrics: an error of steps 5 to 7, or else those of the response's items.
-            self._metrics.count_error(error)
-            raise
         finally:
             self._capacity.release(caller.principal, size)
-        self._metrics.count_item_errors(response)
         return response
 
     async def serve_stream(self, logins: Logins, method: Method, handler: StreamHandler, context: Context) -> None:
         """Serve a call with a stream of responses. It waits in no queue, because it may stay open for days."""
+        client = stream = None
         try:
             # 1. Login.
             caller, login = await logins.log_in_call(method.name, context)
+            client = self._metrics.count_call(caller, context)
 
             async with AsyncExitStack() as held:
                 # 2. Memory, and the session, which ends the stream when the credentials expire or are revoked.
-                slot = held.enter_context(self._open_slot(caller))
+                slot = held.enter_context(self.streams.open_slot(caller.principal))
                 await held.enter_async_context(logins.session(caller, login))
 
                 # 3. Quota and 4. decoding, for each message: the stream does these when the handler reads or writes.
-                stream: Stream[Message, Message] = Stream(caller, context, method, self._quotas, slot)
+                stream = Stream[Message, Message](caller, context, method, self._quotas, slot)
+                stream.count_messages(self._metrics, client)
 
                 if method.limits is not Limits.BY_HANDLER:
-                    # The only request takes steps 3 to 8 of a unary call instead.
+                    # The only request takes steps 3 to 7 of a unary call instead.
                     request = await decode_request(
                         method.request_type, await stream.read_first_bytes(), method.max_bytes
                     )
@@ -146,15 +148,14 @@ class Dispatcher:
 
                 # 5. Metrics: the open stream now, and its error when it ends.
                 self._metrics.count_stream(caller, context)
-                try:
-                    # 6. Handler. It checks limits and rights for each message, because a right may end at any time.
-                    await until_caller_leaves(handler(stream))
-                except OttlaError as error:
-                    self._metrics.count_error(error)
-                    raise
+
+                # 6. Handler. It checks limits and rights for each message, because a right may end at any time.
+                await until_caller_leaves(handler(stream))
                 # The handler took an invalid message for the end, so that it could answer the earlier ones.
                 stream.raise_decoding_error()
         except OttlaError as error:
+            if client is not None:
+                self._metrics.count_error(client, error, "" if stream is None else stream.topic)
             # 7. Translation of errors, to a gRPC status with details.
             await abort(context, error)
 
@@ -167,16 +168,3 @@ class Capacity(Protocol):
 
     def release(self, principal: str, size: int, /) -> None:
         """Stop counting a request."""
-
-
-class CallMetrics:
-    """Counts nothing; the console has a subclass that does. Handlers measure durations and bytes themselves."""
-
-    def count_stream(self, caller: Caller, context: Context) -> None:
-        """Count a stream until the task that serves it ends."""
-
-    def count_error(self, error: OttlaError) -> None:
-        """Count the error that has ended a call."""
-
-    def count_item_errors(self, response: Message | None) -> None:
-        """Count the errors in a response. That of a stream is None."""

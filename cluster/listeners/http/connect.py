@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import grpc
 from google.protobuf.message import Message
 
+from ottla.cluster.client_traffic import ClientKey
 from ottla.cluster.listeners.grpc.dispatcher import Capacity, Dispatcher
 from ottla.cluster.listeners.grpc.limits.item_limits import Body
+from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import METHODS, Method
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.cluster.listeners.http.connect_errors import STREAMS_NEED_GRPC, failure, refused
@@ -75,7 +77,8 @@ class _RunningCalls:
 class ConnectCalls:
     """Serves calls by their path, such as `/ottla.v1.MessagingService/Publish`."""
 
-    def __init__(self) -> None:
+    def __init__(self, metrics: CallMetrics = NO_METRICS) -> None:
+        self._metrics = metrics
         self._routes: Mapping[str, _Route] | None = None
         self._open = OpenCalls()
         self.capacity: Capacity = _RunningCalls()
@@ -118,15 +121,32 @@ class ConnectCalls:
     async def _serve(
         self, route: _Route, form: MessageFormat, zipped: bool, headers: Mapping[str, str], sender: "HttpPeer"
     ) -> HttpResponse:
+        client, message = http_client(sender.caller, headers), None
+        self._metrics.count_received(client, 0, 1)
+        try:
+            began_s, max_wait_s = asyncio.get_running_loop().time(), _max_wait_s(headers)
+            body = await sender.body(_max_bytes(route.method, form), headers.get("content-length", ""))
+            self._metrics.count_received(client, len(body))
+            # Connect's clients do not compress an empty body.
+            message = await self._read(route.method, form, body, zipped and bool(body))
+            del body
+            result = await self._answer_in_time(route, message, sender, began_s, max_wait_s)
+        except OttlaError as error:
+            self._metrics.count_error(client, error, topic_of(message))
+            raise
+        undelivered = None
+        if route.call.undelivered is not None:
+            undelivered = partial(route.call.undelivered, sender.caller, message, result)
+        written = await encode_message(form, result)
+        self._metrics.count_response(client, result, len(written))
+        return HttpResponse(200, form.content_type, [written], undelivered=undelivered)
+
+    async def _answer_in_time(
+        self, route: _Route, message: Message, sender: "HttpPeer", began_s: float, max_wait_s: float | None
+    ) -> Message:
         method, call, dispatcher = route
-        now = asyncio.get_running_loop().time
-        max_wait_s = _max_wait_s(headers)
-        until_s = None if max_wait_s is None else now() + max_wait_s
-        body = await sender.body(_max_bytes(method, form), headers.get("content-length", ""))
-        # Connect's clients do not compress an empty body.
-        message = await self._read(method, form, body, zipped and bool(body))
-        del body
-        left_s = None if until_s is None else until_s - now()
+        until_s = None if max_wait_s is None else began_s + max_wait_s
+        left_s = None if until_s is None else until_s - asyncio.get_running_loop().time()
         if left_s is not None and left_s <= 0:
             raise DeadlineExceededError("the call's timeout expired before it began")
         try:
@@ -134,21 +154,21 @@ class ConnectCalls:
                 work = dispatcher.answer_request(
                     method, sender.caller, message, lambda allowed: call.handler(sender.caller, allowed, left_s)
                 )
-                result = await sender.unless_disconnected(self._open.finish(work))
+                return await sender.unless_disconnected(self._open.finish(work))
         except TimeoutError:
             if not limit.expired():
                 raise
             raise DeadlineExceededError(f"there was no answer within {max_wait_s:g} s") from None
-        undelivered = None
-        if call.undelivered is not None:
-            undelivered = partial(call.undelivered, sender.caller, message, result)
-        written = await encode_message(form, result)
-        return HttpResponse(200, form.content_type, [written], undelivered=undelivered)
 
     async def _read(self, method: Method, form: MessageFormat, body: Body, zipped: bool) -> Message:
         if len(body) <= MAX_BYTES_PER_STEP and not zipped:
             return form.read(method.request_type, body)
         return await run_in_cpu_thread(_read, method, form, body, zipped)
+
+
+def http_client(caller: Caller, headers: Mapping[str, str]) -> ClientKey:
+    """Return the client for which a request counts."""
+    return caller.principal, caller.host, headers.get("user-agent", ""), caller.listener
 
 
 async def encode_message(form: MessageFormat, message: Message) -> bytes:

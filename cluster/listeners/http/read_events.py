@@ -5,20 +5,22 @@ After any status other than 200 it gives up, and hides the body from its page. S
 retriable one only ends it, and any other is an event. Only a wrong method, origin or login gets another status.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
 import grpc
 
+from ottla.cluster.client_traffic import ClientKey
 from ottla.cluster.listeners.call_logins import login_of_call, stream_session
 from ottla.cluster.listeners.grpc.dispatcher import Capacity
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.limits.stream_limiter import TooManyStreamsError
+from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
-from ottla.cluster.listeners.http.connect import CALLS_MAX, encode_message
+from ottla.cluster.listeners.http.connect import CALLS_MAX, encode_message, http_client
 from ottla.cluster.listeners.http.connect_errors import STREAMS_NEED_GRPC, failure, refused
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.json_messages import read_query
@@ -57,11 +59,18 @@ class HttpRead:
 
     path = METHODS["Read"].path
 
-    def __init__(self, security: Mapping[str, ListenerSecurity], origins: AllowedOrigins, calls: Capacity) -> None:
+    def __init__(
+        self,
+        security: Mapping[str, ListenerSecurity],
+        origins: AllowedOrigins,
+        calls: Capacity,
+        metrics: CallMetrics = NO_METRICS,
+    ) -> None:
         """Each reader counts as one of the `calls`."""
         self._security = security
         self._origins = origins
         self._calls = calls
+        self._metrics = metrics
         self._handler: GrpcRead | None = None
         self._open = OpenCalls()
         self._readers = SharedLimit(READERS_MAX)
@@ -97,24 +106,30 @@ class HttpRead:
         except LoginUnavailableError as error:
             return HttpResponse(200, CONTENT_TYPE, [_error_lines(error)], STREAM_HEADERS)
         sender.caller = sender.caller._replace(principal=login.principal)
+        client, message = http_client(sender.caller, request.headers), None
+        self._metrics.count_received(client, len(request.query), 1)
         sender.response.send_head(200, CONTENT_TYPE, [*STREAM_HEADERS, *self._origins.headers(request.headers)])
         with sender.reserve_response() as unsent_event:
             try:
                 async with stream_session(security, sender.caller, login):
-                    await self._send_events(_read_request(request), sender, unsent_event)
+                    message = _read_request(request)
+                    await self._send_events(message, sender, client, unsent_event)
                 last_lines = END_EVENT
             except OttlaError as error:
+                self._metrics.count_error(client, error, topic_of(message))
                 last_lines = _error_lines(error)
             await sender.response.send_part(last_lines)
             await sender.response.send_end()
         return None
 
-    async def _send_events(self, request: pb.ReadRequest, sender: "HttpPeer", unsent_event: Reservation) -> None:
+    async def _send_events(
+        self, request: pb.ReadRequest, sender: "HttpPeer", client: ClientKey, unsent_event: Reservation
+    ) -> None:
         if self._handler is None:
             raise BusyError("this node is still starting: use another one")
         self._open.refuse_if_stopping()
         with self._reader_slot(sender.caller.principal):
-            write = partial(_send_event, sender, unsent_event)
+            write = partial(_send_event, sender, unsent_event, partial(self._metrics.count_response, client))
             await self._open.finish(self._handler.serve(sender.caller, request, sender.reserve_response(), write))
 
     @contextmanager
@@ -140,9 +155,15 @@ def _read_request(request: HttpRequest) -> pb.ReadRequest:
     return message
 
 
-async def _send_event(sender: "HttpPeer", unsent_event: Reservation, response: pb.ReadResponse) -> None:
+async def _send_event(
+    sender: "HttpPeer",
+    unsent_event: Reservation,
+    count: Callable[[pb.ReadResponse, int], None],
+    response: pb.ReadResponse,
+) -> None:
     # The JSON is one line, with its line break. The handler has counted only the message, which can be far smaller.
     event = b"id: %b\ndata: %b\n" % (response.cursor.encode(), await encode_message(JsonFormat(), response))
+    count(response, len(event))
     unsent_event.resize(len(event))
     await sender.response.send_part(event)
     unsent_event.resize(0)

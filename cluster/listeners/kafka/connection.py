@@ -342,7 +342,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
         while slots and slots[0].pieces is not None:
             body = slots.popleft().pieces
             if body:
-                pieces.append(_LENGTH.pack(sum(map(len, body))))
+                size = sum(map(len, body))
+                self.listener.dispatcher.clients[self.caller].bytes_out += size
+                pieces.append(_LENGTH.pack(size))
                 # `writelines` of CPython 3.12 and later tries forever to send an empty last piece.
                 pieces += filter(len, body)
         if not slots:
@@ -416,6 +418,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 f"{NON_PRODUCE_MAX_BYTES}"
             )
         client = self._client(header)
+        self._count_request(frame)
         if header.api_key == ApiKey.PRODUCE:
             rest = listener.dispatcher.produce.handle_produce(
                 client, header, frame, self._slot(header.api_key), self.close
@@ -426,6 +429,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         else:
             self._running += 1
             listener.spawn(self._serve(client, header, frame, self._slot(header.api_key)))
+
+    def _count_request(self, frame: memoryview) -> None:
+        counts = self.listener.dispatcher.clients[self.caller]
+        counts.requests += 1
+        counts.bytes_in += len(frame)
 
     def _client(self, header: RequestHeader) -> Client:
         if header.client_id != self.caller.client_id:
@@ -441,6 +449,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         assert self.idle_poll is not None
         if self.listener.dispatcher.idle_polls.wait_for_records(self.idle_poll, frame, self) is None:
             return False
+        self._count_request(frame)
         self._running += 1
         return True
 
@@ -452,6 +461,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             return
         self._running -= 1
         self.record_duration(ApiKey.FETCH, perf_counter_ns() - wait.began_ns)
+        self.listener.dispatcher.clients[self.caller].bytes_out += len(response) - _LENGTH.size
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(response)
         if self._queued:

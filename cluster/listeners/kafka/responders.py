@@ -3,6 +3,7 @@
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol
 
+from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, IdlePollWait, PollingClient
 from ottla.cluster.listeners.kafka.request import Client, ClientSoftware, Connection, ResponseSlot
 from ottla.records.buffer import Buffer
@@ -38,6 +39,11 @@ class RequestResponder(Protocol):
     @property
     def idle_polls(self) -> IdlePollResponder:
         """The handler of polls whose last result was empty."""
+        ...
+
+    @property
+    def clients(self) -> ClientTraffic:
+        """The node's counts by client."""
         ...
 
     @property

@@ -5,6 +5,7 @@ import struct
 from collections.abc import Iterable
 from typing import Any
 
+from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
@@ -18,6 +19,7 @@ class Waiting(ApiDispatcher):
 
     def __init__(self) -> None:
         self.produce: Any = self
+        self.clients = ClientTraffic()
         self.slots: list[OrderedResponseSlot] = []
 
     def header(self, frame: memoryview) -> Any:

@@ -3,10 +3,13 @@
 import re
 import subprocess
 import sys
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
 import pytest
 from playwright.sync_api import expect
 
+from ottla.cluster.console.views.client_loads import LISTED_MAX
 from tests.integration.conftest import running
 from tests.integration.console.test_lab_page import ask_api, card
 from tests.integration.console.threads import run_in_thread
@@ -72,6 +75,22 @@ def test_an_impossible_move_is_refused_in_its_plan(cluster, tab):
     page.get_by_label("Goal").select_option("move_off")
     page.get_by_role("button", name="Show the plan").click()
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("or lower the replication factor")
+
+
+def test_the_clients_page_shows_who_causes_errors(cluster, tab):
+    node, body = cluster.nodes[0], b'{"topic": "typo", "records": [{"value": "eA=="}]}'
+    for agent in [f"visitor-{number}" for number in range(LISTED_MAX)] + ["<b>till</b>"] * 5:
+        headers = {"Content-Type": "application/json", "User-Agent": agent}
+        with pytest.raises(HTTPError, match="404") as refusal:
+            urlopen(Request(f"{node.http_url}/ottla.v1.MessagingService/Publish", body, headers), timeout=LIMIT_S)
+        refusal.value.close()
+    tab.visit(cluster.nodes[1].http, "/clients?period=total&q=till")
+    rows = tab.page.get_by_role("table", name="Traffic").get_by_role("row")
+    expect(rows.filter(has_text="<b>till</b>")).to_contain_text(
+        re.compile(r"HTTP.*ANONYMOUS.*127\.0\.0\.1.*5.*UNKNOWN_TOPIC_OR_PARTITION.*typo")
+    )
+    expect(rows.last).to_contain_text("All other clients")
+    tab.check_page()
 
 
 def test_pages_agree_while_nodes_die_one_after_the_other(cluster, tab):

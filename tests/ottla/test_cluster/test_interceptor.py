@@ -9,7 +9,7 @@ from ottla.test_cluster.interceptor import Interceptions, Interceptor
 
 def test_a_node_answers_normally_outside_an_interception() -> None:
     node: Any = SimpleNamespace(
-        produce=None, lease_expired_s=None, header=None, api_versions=None, connection_lost=None
+        produce=None, clients=None, lease_expired_s=None, header=None, api_versions=None, connection_lost=None
     )
     listener: Any = SimpleNamespace()
     interceptions = Interceptions()

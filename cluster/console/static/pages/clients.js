@@ -1,6 +1,6 @@
-// The clients of all nodes: their connections, their quotas and their errors.
-import { Ago, Badge, Card, Empty, Loaded, Page, Search, Stat, Stats } from "../ui/components.js";
-import { atLeast, byteRate, compact, duration, number, plural, UNKNOWN } from "../ui/format.js";
+// The clients of all nodes: their traffic, their connections, their quotas and their errors.
+import { Ago, Badge, Card, Choice, Empty, Loaded, Page, Search, Stat, Stats } from "../ui/components.js";
+import { atLeast, byteRate, bytes, compact, duration, number, plural, rate, UNKNOWN } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { useQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
@@ -69,12 +69,50 @@ const THROTTLED_COLUMNS = [
     row.delay_ms ? html`<${Badge} tone="warning">now, by ${duration(row.delay_ms)}<//>` : html`<${Ago} ms=${row.last_throttled_ms} />` },
 ];
 
+function LastError({ time_ms, code, topic }) {
+  return html`<code title=${MEANINGS[code]}>${code}</code><p class="hint">${topic && `${topic} · `}<${Ago} ms=${time_ms} /></p>`;
+}
+
+/** period: "per_s" or "total". */
+function trafficColumns(period) {
+  const [count, size] = period === "total" ? [compact, bytes] : [rate, byteRate];
+  const amount = (key, label, format, more) => ({ key, label, numeric: true, width: "100px", value: (row) => row[period][key], cell: (row) => format(row[period][key]), ...more });
+  const client = (row) => (row.isRest ? html`<span class="muted">All other clients</span>` : html`${orDash(row.name)}<p class="hint">${row.listener}</p>`);
+  return [
+    { key: "name", label: "Client", hint: "The client id, or the user agent", wrap: true, cell: client },
+    { key: "principal", label: "User", optional: true, width: "130px", format: (name) => name.replace(/^User:/, "") },
+    { key: "host", label: "Host", optional: true, width: "120px" },
+    amount("requests", "Requests", count),
+    amount("bytes_in", "Bytes in", size, { optional: true }),
+    amount("bytes_out", "Bytes out", size, { optional: true }),
+    amount("errors", "Errors", count, { width: "84px" }),
+    { key: "last_error", label: "Last error", optional: true, wrap: true, width: "250px", value: (row) => row.last_error?.time_ms,
+      cell: (row) => row.last_error && html`<${LastError} ...${row.last_error} />` },
+  ];
+}
+
+function Traffic({ data: { traffic, other_traffic: rest, missing_nodes, uncounted_nodes: uncounted } }) {
+  const [query, setQuery] = useQuery();
+  const [wanted, period] = [(query.q ?? "").toLowerCase(), query.period === "total" ? "total" : "per_s"];
+  const rows = traffic.filter((each) => [each.name, each.principal, each.host, each.last_error?.topic].join(" ").toLowerCase().includes(wanted));
+  if (rest.total.requests) rows.push({ ...rest, isRest: true });
+  const empty = html`<${Empty} title=${wanted ? "No client matches" : "No requests"} unknown=${missing_nodes.length + uncounted.length > 0} />`;
+  const note = `The busiest clients of Kafka, gRPC and HTTP, ${period === "total" ? "since the nodes started" : "in the last seconds"}.${
+    uncounted.length ? ` Those of node ${uncounted.join(" and ")} are missing until it is upgraded.` : ""}`;
+  const actions = html`<${Choice} label="Figures" options=${[["per_s", "Per second"], ["total", "Total"]]} value=${period} onChange=${(each) => setQuery({ period: each })} />
+    <div><${Search} label="Find a client" /></div>`;
+  return html`<${Card} title="Traffic" note=${note} actions=${actions} flush>
+    <${Table} label="Traffic" columns=${trafficColumns(period)} rows=${rows} sortParameter="traffic" empty=${empty}
+      rowKey=${(row) => keyOf(row.name, row.principal, row.host, row.listener)} />
+  <//>`;
+}
+
 function Connections({ data: { clients, unlisted, missing_nodes } }) {
   const wanted = (useQuery()[0].q ?? "").toLowerCase();
   const rows = clients.filter((each) => [each.client_id, each.software, each.principal, ...each.hosts].join(" ").toLowerCase().includes(wanted));
   const empty = wanted ? html`<${Empty} title="No client matches" />` : html`<${Empty} title="No clients" unknown=${missing_nodes.length > 0} command="ottla consume TOPIC" />`;
   const note = `Kafka connections, and gRPC connections with an open stream.${unlisted ? ` ${plural(unlisted, "more is", "more are")} not listed.` : ""}`;
-  return html`<${Card} title="Connections" note=${note} actions=${html`<${Search} label="Find a client" />`} flush>
+  return html`<${Card} title="Connections" note=${note} flush>
     <${Table} label="Connections" columns=${CLIENT_COLUMNS} rows=${rows} sort="-connections" empty=${empty}
       rowKey=${(row) => keyOf(row.client_id, row.software, row.principal, row.listener)} />
   <//>`;
@@ -99,7 +137,8 @@ function Activity({ data }) {
       <${Stat} label="Throttled now" value=${data.quotas ? atLeast(number(delayed), isPartial) : UNKNOWN} tone=${delayed ? "warning" : ""}
         note=${data.quotas && plural(total(data.quotas.map((each) => Object.keys(each.rates).length)), "quota")} />
     <//>
-    <${MissingNodes} nodes=${data.missing_nodes}>Some connections and errors may be missing.<//>
+    <${MissingNodes} nodes=${data.missing_nodes}>Some traffic, connections and errors may be missing.<//>
+    <${Traffic} data=${data} />
     <${Connections} data=${data} />
     ${data.throttled.length > 0 &&
     html`<${Card} title="Throttling" note="Clients that have exceeded a quota in the last hour." flush>

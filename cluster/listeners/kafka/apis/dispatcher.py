@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.event_loop.yield_budget import clear_in_pieces
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.groups import KafkaGroups
@@ -53,7 +54,9 @@ class ApiDispatcher:
         metadata: Metadata,
         groups: KafkaGroups,
         lease_expired_s: Callable[[], float],
+        clients: ClientTraffic | None = None,
     ) -> None:
+        self.clients = ClientTraffic() if clients is None else clients
         self.lease_expired_s = lease_expired_s
         self.connection_lost = groups.connection_lost
         self._metadata = metadata

@@ -170,6 +170,7 @@ class KafkaFetch:
                 if topic is None:
                     error = UnknownTopicIdError(f"no topic has the id {key.topic_id}")
                     results[key] = _failed(key.partition, error)
+                    self._handler.clients.count_error(client.caller, error.code, "")
                     continue
                 name = topic.name
             known.append(
@@ -199,6 +200,8 @@ class KafkaFetch:
             reads = await map_in_pieces(reads, lambda result: result._replace(batches=EMPTY, aborted=()))
         for position, result in zip(positions, reads, strict=True):
             self._handler.answered(position, result, len(result.batches))
+            if result.error is not None:
+                self._handler.clients.count_error(client.caller, result.error.code, position.topic)
         fetched = await map_in_pieces(
             reads, partial(_fetched, client.api_version, lists_aborted=bool(request.isolation_level))
         )

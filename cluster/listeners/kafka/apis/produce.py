@@ -78,6 +78,7 @@ class KafkaProduce:
                 failed = next((result.error for result in results if result.error is not None), None)
                 slot.answer(())
                 if failed is not None:
+                    self._count_errors(client.caller, results)
                     log.info("connection closed: error with acks=0", peer=client.caller.host, reason=str(failed))
                     close()
                 return
@@ -89,6 +90,8 @@ class KafkaProduce:
                 slot.answer((head, self._encode_response(client, results, throttle_s)))
                 if all(result.error is None for result in results):
                     self._writes.add(committed_ns - received_ns)
+                else:
+                    self._count_errors(client.caller, results)
                 self._service.slow_requests.note_answered("Produce", client.caller, results, received_ns, committed_ns)
 
             call_when_replicated(results, request.timeout_ms / 1000, respond, self._service.traffic)
@@ -117,6 +120,11 @@ class KafkaProduce:
         if began_s is not None:
             self._quotas.charge_request_time(client.caller, real_time.perf_counter() - began_s)
         return None
+
+    def _count_errors(self, caller: Caller, results: Sequence[Produced]) -> None:
+        for result in results:
+            if result.error is not None:
+                self._service.traffic.clients.count_error(caller, result.error.code, result.topic)
 
     def _transaction(self, client: Client, transactional_id: str | None) -> ProducerTransaction | None:
         # Some clients send an empty id instead of none.

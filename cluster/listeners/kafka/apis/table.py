@@ -168,8 +168,11 @@ def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
     groups.on_connection_lost.add(services.share_fetch.sessions.connection_lost)
     handlers = {**_apis(services, groups), **dict(_share_apis(services, groups, unsent))}
     apis = guarded_apis(handlers, services.authorizer, services.metadata)
-    counted = {key: counting_errors(handler, services.produce.traffic.errors) for key, handler in apis.items()}
-    return ApiDispatcher(produce, fetch, counted, services.metadata, groups, lambda: services.lease.expired_ms / 1000)
+    traffic = services.produce.traffic
+    counted = {key: counting_errors(handler, traffic) for key, handler in apis.items()}
+    return ApiDispatcher(
+        produce, fetch, counted, services.metadata, groups, lambda: services.lease.expired_ms / 1000, traffic.clients
+    )
 
 
 def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi]:
