@@ -18,6 +18,7 @@ from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.soft_state.broker_deaths import Cause
 from ottla.kraft.metadata_cache import AppliedEntry, MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.ready import LeadershipFact, Role
@@ -109,7 +110,8 @@ class EventRecorder:
         contact_ms = self._sources.driver.node.contact_ms(broker)
         # A new leader begins with the time of its election as the last contact.
         is_measured = self._leadership is not None and contact_ms > self._leadership.now_ms
-        if is_measured and broker not in self._sources.links.dead:
+        # After a restart, the last contact is with the new process, and says nothing about the end of the old one.
+        if is_measured and cause != Cause.RESTARTED.value and broker not in self._sources.links.dead:
             self._record("silence", broker, contact_ms)
         self._record("fencing", broker, self._clock.now_ms(), cause)
 
