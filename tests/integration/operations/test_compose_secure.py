@@ -68,7 +68,8 @@ def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.
     with removed_afterwards(Compose("ottla-secure", HOST, overrides=files)) as compose:
         compose("up", "-d", "--wait")
         assert f"OTTLA_CLIENT_CONFIG={clients}/admin.toml" in compose("logs", "users").decode()
-        assert {stat.S_IMODE(each.stat().st_mode) for each in clients.iterdir()} == {0o600}
+        assert {stat.S_IMODE(each.stat().st_mode) for each in clients.glob("[!.]*")} == {0o600}
+        assert (clients / ".gitignore").exists()
         assert {each.stat().st_uid for each in clients.iterdir()} == {SECURE.stat().st_uid}
         _clients_on_both_sides(compose, clients)
 
