@@ -4,18 +4,20 @@ import threading
 from datetime import timedelta
 from unittest import mock
 
+import psycopg
 from asgiref.sync import sync_to_async
 from django.core.management import call_command
 from django.db import connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.functions import Now
 from django.test import SimpleTestCase, TransactionTestCase
+from sqlalchemy.exc import OperationalError
 
 import ottla
 from ottla.client.records import ConsumerRecord
 from ottla.database import tables
 from ottla.database.errors import DatabaseError
-from ottla.django import Inbox, Outbox
+from ottla.django import Inbox, Outbox, outbox
 from ottla.django.connections import close_idle, request
 from ottla.django.models import InboxMessage, Lease, OutboxRecord
 from ottla.retries.core.expiry import EXPIRES_AT
@@ -148,3 +150,18 @@ class EndedThreads(SimpleTestCase):
             assert (first.close.call_count, second.close.call_count) == (1, 0)
             close_idle()
             assert (first.close.call_count, second.close.call_count) == (1, 1)
+
+
+class RelayConnections(SimpleTestCase):
+    def test_each_connection_asks_django_for_its_password(self) -> None:
+        database = mock.Mock(vendor="postgresql", Database=psycopg, settings_dict={"NAME": "shop", "OPTIONS": {}})
+        database.get_connection_params.side_effect = [{"password": "first", "user": "anna"}, {"password": "second"}]
+        with (
+            mock.patch.object(outbox, "connections", {"default": database}),
+            mock.patch.object(psycopg, "connect", side_effect=psycopg.OperationalError("refused")) as connect,
+        ):
+            engine = outbox._engine("default")
+            for _ in range(2):
+                self.assertRaises(OperationalError, engine.connect)
+        logins = [(call.kwargs.get("user"), call.kwargs["password"]) for call in connect.call_args_list]
+        assert logins == [("anna", "first"), (None, "second")]
