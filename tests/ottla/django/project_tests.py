@@ -5,6 +5,7 @@ from datetime import timedelta
 from unittest import mock
 
 import psycopg
+import pytest
 from asgiref.sync import sync_to_async
 from django.core.management import call_command
 from django.db import connection, connections, transaction
@@ -162,6 +163,7 @@ class RelayConnections(SimpleTestCase):
         ):
             engine = outbox._engine("default")
             for _ in range(2):
-                self.assertRaises(OperationalError, engine.connect)
+                with pytest.raises(OperationalError):
+                    engine.connect()
         logins = [(call.kwargs.get("user"), call.kwargs["password"]) for call in connect.call_args_list]
         assert logins == [("anna", "first"), (None, "second")]
