@@ -257,7 +257,9 @@ async def test_compaction_after_a_crash_waits_for_no_other_replica() -> None:
         await until_compacted(cluster, 1)
 
 
-async def test_followers_with_slow_disks_delay_no_read_or_search_after_a_crash() -> None:
+async def test_followers_with_slow_disks_delay_no_read_or_search_after_a_crash(monkeypatch) -> None:
+    # The followers hold up commits for seconds, which would move the leadership to one of the slow disks.
+    monkeypatch.setattr("ottla.kraft.metadata.soft_state.health_judge.LATE_MS", 60_000)
     async with replicated_topic(NODES) as cluster:
         await cluster.fill(range(30))
         await cluster.cut_power(*NODES)
