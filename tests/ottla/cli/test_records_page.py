@@ -41,11 +41,13 @@ def records_of(bootstrap, topic):
 
 
 def test_the_page(ottla_cluster, shell):
-    output = shell("".join(re.findall(r"```sh\n(.*?)```", PAGE.partition("## Protobuf")[0], re.DOTALL)))
-    assert "copied 3 records to 6 partitions of orders-2" in output
-    orders = records_of(ottla_cluster.grpc, "orders")
+    script = "".join(re.findall(r"```sh\n(.*?)```", PAGE.partition("## Protobuf")[0], re.DOTALL))
+    # Other tests use the topic `orders` of the same cluster.
+    output = shell(script.replace("orders", "fruit"))
+    assert "copied 3 records to 6 partitions of fruit-2" in output
+    orders = records_of(ottla_cluster.grpc, "fruit")
     assert [record[1:3] for record in orders] == [(b"anna", b"apple"), (b"anna", None), (b"bert", b"pear")]
-    assert records_of(ottla_cluster.grpc, "restored") == records_of(ottla_cluster.grpc, "orders-2") == orders
+    assert records_of(ottla_cluster.grpc, "restored") == records_of(ottla_cluster.grpc, "fruit-2") == orders
 
     topic, typed = ottla_cluster.topic(), re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)[0]
     typed = re.sub(r"\d{13}", "1", typed)
