@@ -4,6 +4,8 @@ from typing import Literal
 
 from msgspec import Struct
 
+from ottla.retries.topic_names import SUFFIXES
+
 EventKind = Literal[
     "quorum_role",
     "connection_lost",
@@ -42,8 +44,8 @@ class EventPartition(Struct, frozen=True):
 
     @property
     def is_internal(self) -> bool:
-        """Whether the topic is one of the cluster's own. Lists that are cut short begin with the users' topics."""
-        return self.topic.startswith("__")
+        """Whether the topic is one of Ottla's own. Lists that are cut short begin with the users' topics."""
+        return self.topic.startswith("__") or self.topic.endswith(SUFFIXES)
 
 
 class ClusterEvent(Struct, frozen=True):

@@ -116,7 +116,10 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
         remedy = _REMEDIES.get(fault.reason, "Check the network between the two nodes.")
         advice = f"{remedy} Other nodes take over where they can, until it has recovered."
         yield Problem("warning", f"Node {fault.node_id} is degraded: {fault.description}.", advice, "/brokers")
-    yield from _partition_problems(facts.partitions)
+    # Without a lease, partitions that the stale metadata calls under-replicated may be unavailable already.
+    yield from _partition_problems(
+        facts.partitions._replace(under_replicated={}) if facts.no_lease else facts.partitions
+    )
     for node_id in facts.full_disks:
         advice = "Enlarge the volume, or delete records. `ottla topics list` shows the topics."
         yield Problem("warning", f"The disk of node {node_id} is full.", advice, "/topics")

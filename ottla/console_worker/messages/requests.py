@@ -87,12 +87,16 @@ class MessageSearchEvent(msgspec.Struct, frozen=True):
 
 
 class MessageTailEvent(msgspec.Struct, frozen=True):
-    """New matches, oldest first. skipped: records since the previous event that came too fast to be shown."""
+    """New matches, oldest first. skipped: records since the previous event that came too fast to be shown.
+
+    is_stalled: the leader of a partition does not answer, so its new records cannot arrive.
+    """
 
     records: list[RecordView]
     skipped: int
     positions: str
     problems: MessageProblems
+    is_stalled: bool
 
 
 class MessageAddress(msgspec.Struct, frozen=True):

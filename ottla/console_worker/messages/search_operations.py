@@ -103,10 +103,10 @@ class MessageSearchOperations:
             consumer = Consumer(
                 self._bootstrap, max_buffer_bytes=TAIL_BUFFER_BYTES, max_block_s=CONNECT_S, resolve_claim_checks=False
             )
-            tail = TopicTail(consumer, request, self._viewer)
-            async with consumer:
-                async with Admin(self._bootstrap) as admin:
-                    await tail.start_tail(admin)
+            admin = Admin(self._bootstrap)
+            tail = TopicTail(consumer, admin, request, self._viewer)
+            async with consumer, admin:
+                await tail.start_tail()
                 while True:
                     yield await tail.next_event()
 

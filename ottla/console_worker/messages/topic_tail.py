@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
-from ottla.client.errors import UnreadableRecordsError
+from ottla.client.errors import NoBrokerError, UnreadableRecordsError
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.cluster.event_loop.yield_budget import YieldBudget
@@ -25,7 +25,7 @@ from ottla.console_worker.messages.topic_scan import select_partitions
 
 EVENT_S = 0.25
 LOOKUP_S = 2.0
-"""How often the tail looks for added partitions."""
+"""How often the tail looks for added partitions and asks the leaders, and how long it waits for those."""
 SHOWN_MAX = 1000
 """The number of records in one event."""
 KEPT_BYTES_MAX = 16 << 20
@@ -37,9 +37,10 @@ POLLED_MAX = 50
 class TopicTail:
     """Collects the new matches of one request, and reports them as events."""
 
-    def __init__(self, consumer: Consumer, selection: MessageSelection, viewer: RecordViewer) -> None:
+    def __init__(self, consumer: Consumer, admin: Admin, selection: MessageSelection, viewer: RecordViewer) -> None:
         """Prepare the tail. Raises CelFilterError for an invalid filter."""
         self._consumer = consumer
+        self._admin = admin
         self._selection = selection
         self._viewer = viewer
         self._matcher = RecordMatcher(selection, viewer)
@@ -50,12 +51,13 @@ class TopicTail:
         self._buffered_bytes = 0
         self._skipped = 0
         self._next_lookup_s = 0.0
+        self._is_stalled = False
 
-    async def start_tail(self, admin: Admin) -> None:
+    async def start_tail(self) -> None:
         """Begin at the request's positions, or else at the end. Raises OttlaError."""
         topic, partitions = self._selection.topic, await self._selected_partitions()
         # The high watermarks, where a search ends. From the last stable offsets, its pending records would repeat.
-        ends = await admin.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
+        ends = await self._admin.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
         given = decode_positions(self._selection.positions)
         self._consumer.assign(partitions)
         for (_, index), end in ends.items():
@@ -64,16 +66,27 @@ class TopicTail:
                 self._consumer.seek((topic, index), min(given.get(index, end.offset), end.offset))
 
     async def _selected_partitions(self) -> list[TopicPartition]:
-        self._next_lookup_s = asyncio.get_running_loop().time() + LOOKUP_S
         known = await self._consumer.partitions_of(self._selection.topic)
         return [known[index] for index in select_partitions(replace(self._selection, positions=""), len(known))]
+
+    async def _look_up(self) -> None:
+        # A node with older metadata may know fewer. New partitions are read from their start.
+        self._consumer.assign(sorted({*self._consumer.assignment, *await self._selected_partitions()}))
+        # To a consumer, an idle partition and one without a leader look the same.
+        try:
+            async with asyncio.timeout(LOOKUP_S):
+                await self._admin.offsets(dict.fromkeys(self._consumer.assignment, OffsetSpec.LATEST))
+        except (TimeoutError, NoBrokerError):
+            self._is_stalled = True
+        else:
+            self._is_stalled = False
 
     async def next_event(self) -> MessageTailEvent:
         """Collect records for EVENT_S. Raises OttlaError."""
         loop = asyncio.get_running_loop()
         if loop.time() >= self._next_lookup_s:
-            # A node with older metadata may know fewer. New partitions are read from their start.
-            self._consumer.assign(sorted({*self._consumer.assignment, *await self._selected_partitions()}))
+            await self._look_up()
+            self._next_lookup_s = loop.time() + LOOKUP_S
         end_s = loop.time() + EVENT_S
         while (left_s := end_s - loop.time()) > 0:
             await self._poll_once(left_s)
@@ -85,7 +98,9 @@ class TopicTail:
         positions = {
             partition.partition: self._consumer.position(partition) or 0 for partition in self._consumer.assignment
         }
-        event = MessageTailEvent(views, self._skipped, encode_positions(positions), self._matcher.problems)
+        event = MessageTailEvent(
+            views, self._skipped, encode_positions(positions), self._matcher.problems, self._is_stalled
+        )
         self._matches.clear()
         self._buffered_bytes = self._skipped = 0
         return event

@@ -120,6 +120,22 @@ def test_a_tail_with_a_filter_says_that_it_is_not_connected_and_continues(cluste
     expect(tab.page.locator(".list-status")).to_have_text("Live: 1 new record")
 
 
+def test_a_tail_is_not_live_while_the_cluster_has_no_quorum(cluster, tab):
+    create_topic(cluster, "stalled")
+    tab.expects_failed_requests = True
+    tab.visit(cluster.node(1).http, "/topics/stalled/messages?live=1")
+    status = tab.page.locator(".list-status")
+    expect(status).to_have_text("Live: 0 new records")
+    cluster.kill(2)
+    cluster.kill(3)
+    expect(status).to_have_text("Waiting for a leader: 0 new records")
+    cluster.start(2)
+    cluster.start(3)
+    send(cluster, "stalled", [b"\x80"])
+    expect(status).to_have_text("Live: 1 new record")
+    expect(rows(tab)).to_contain_text(["MessagePack {}"])
+
+
 def test_a_tail_that_moves_to_another_node_says_that_it_has_restarted(cluster, tab):
     create_topic(cluster, "moved")
     tab.expects_failed_requests = True

@@ -17,6 +17,7 @@ const MEANINGS = {
   REQUEST_TIMED_OUT: "The replicas did not confirm in time.",
   OFFSET_OUT_OF_RANGE: "A consumer's offset is not in the log.",
   MESSAGE_TOO_LARGE: "A batch exceeded max.message.bytes.",
+  INVALID_RECORD: "A record broke a rule of its topic, such as a missing key in a compacted one.",
   TOPIC_AUTHORIZATION_FAILED: "No ACL allows the request.",
   GROUP_AUTHORIZATION_FAILED: "No ACL allows the request.",
   CLUSTER_AUTHORIZATION_FAILED: "No ACL allows the request.",

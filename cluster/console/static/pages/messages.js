@@ -15,7 +15,7 @@ import { CONDITIONS, SearchForm } from "./messages_search.js";
 
 await loadStyles(import.meta.url);
 
-const TAIL_LABELS = { connecting: "Connecting", connected: "Live", disconnected: "Not connected", ended: "Stopped" };
+const TAIL_LABELS = { connecting: "Connecting", connected: "Live", stalled: "Waiting for a leader", disconnected: "Not connected", ended: "Stopped" };
 
 /** A search that has only a beginning continues from there. */
 function orderOf(query) {

@@ -118,13 +118,14 @@ export class MessageList {
     }
   }
 
-  #addNew({ records, skipped, positions, problems }) {
+  #addNew({ records, skipped, positions, problems, is_stalled }) {
     const old = this.state.value;
+    const tail = is_stalled ? "stalled" : "connected";
     this.#tailPositions = positions;
-    if (!records.length && !skipped && !hasProblems(problems) && !old.error && old.tail === "connected") return;
+    if (!records.length && !skipped && !hasProblems(problems) && !old.error && old.tail === tail) return;
     this.#heldRows = [...records.reverse(), ...this.#heldRows].slice(0, ROWS_MAX);
     const counts = { held: old.held + records.length, received: old.received + records.length, skipped: old.skipped + skipped };
-    this.#change({ ...counts, error: null, tail: "connected", problems: hasProblems(problems) ? problems : old.problems });
+    this.#change({ ...counts, error: null, tail, problems: hasProblems(problems) ? problems : old.problems });
     this.holdRows(this.#isHolding);
   }
 

@@ -62,11 +62,11 @@ function absence({ format, size_bytes, text }) {
   return size_bytes === 0 && !text ? "empty" : "";
 }
 
-/** A key or a value in one line, for a table. */
+/** A key or a value in one line, for a table. MessagePack is named: it is a guess, and looks like JSON. */
 export function PayloadPreview({ payload }) {
   if (absence(payload)) return html`<span class="payload-absent">${absence(payload)}</span>`;
   return html`<span class="payload-preview mono ${payload.format === "hex" ? "muted" : ""}">
-    ${visible(payload.text)}${payload.is_cut && "…"}
+    ${payload.format === "msgpack" && html`<span class="muted">${FORMATS[payload.format]} </span>`}${visible(payload.text)}${payload.is_cut && "…"}
   </span>`;
 }
 

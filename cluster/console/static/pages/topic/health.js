@@ -12,7 +12,9 @@ export function topicTone({ offline, under_replicated, reassigning }) {
 export function TopicHealth({ summary }) {
   const tone = topicTone(summary);
   const isLost = useStore(connection).lostAt > 0;
-  if (!tone) return html`<span class="muted">${isLost || summary.is_outdated ? "Unknown" : "In sync"}</span>`;
+  // Without a controller, nobody marks a partition as offline, so anything milder may understate its state.
+  if (summary.is_outdated && tone !== "critical") return html`<span class="muted">Unknown</span>`;
+  if (!tone) return html`<span class="muted">${isLost ? "Unknown" : "In sync"}</span>`;
   const [count, state] = {
     critical: [summary.offline, "without leader"],
     warning: [summary.under_replicated, "under-replicated"],
