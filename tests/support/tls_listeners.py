@@ -10,6 +10,7 @@ import pytest
 import uvloop
 
 from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.node_security import NodeSecurity
@@ -50,7 +51,10 @@ async def kafka(security: ListenerSecurity) -> AsyncIterator[KafkaListener]:
         return [frame[:3], frame[3:]]
 
     dispatcher: Any = SimpleNamespace(
-        header=lambda _: RequestHeader(12, 3, 1, "", 0), serve=serve, connection_lost=lambda _: None
+        clients=ClientTraffic(),
+        header=lambda _: RequestHeader(12, 3, 1, "", 0),
+        serve=serve,
+        connection_lost=lambda _: None,
     )
     listener = KafkaListener(Endpoint("KAFKA", HOST, 0), KafkaLimits(), security=security)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:

@@ -8,6 +8,7 @@ from uuid import UUID
 
 import pytest
 
+from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop import yield_budget
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
@@ -86,6 +87,9 @@ def test_a_large_request_yields_to_other_tasks(monkeypatch: pytest.MonkeyPatch, 
 
 class Refuses:
     """A stub for all services. It never suspends, so it gives no other task a turn."""
+
+    def __init__(self) -> None:
+        self.clients = ClientTraffic()
 
     async def change(self, _caller: object, _request: object, _seconds: float, **_options: bool) -> object:
         raise InvalidRequestError("no")
