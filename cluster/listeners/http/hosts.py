@@ -4,8 +4,9 @@ A foreign web page can let its own name resolve to 127.0.0.1 and then read this 
 (DNS rebinding). Such a request has the foreign name as its Host. Addresses and names without a dot cannot be foreign.
 """
 
-import ipaddress
 from collections.abc import Iterable
+
+from ottla.cluster.peers.host_names import is_ip_address
 
 
 class AllowedHosts:
@@ -18,7 +19,7 @@ class AllowedHosts:
     def passes(self, host: str) -> bool:
         """Whether a `Host` header names this node. A missing one ("") is accepted: browsers always send it."""
         name = _plain(_without_port(host))
-        return "." not in name or name in self._names or _is_address(name)
+        return "." not in name or name in self._names or is_ip_address(name)
 
 
 def _without_port(host: str) -> str:
@@ -29,11 +30,3 @@ def _without_port(host: str) -> str:
 
 def _plain(name: str) -> str:
     return name.strip().strip("[]").rstrip(".").lower()
-
-
-def _is_address(name: str) -> bool:
-    try:
-        ipaddress.ip_address(name)
-    except ValueError:
-        return False
-    return True
