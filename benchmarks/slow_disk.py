@@ -23,7 +23,7 @@ from benchmarks.workloads import (
     create_topic,
     run_load_generator,
 )
-from ottla.storage.real_disk import RealFile
+from ottla.storage.real_file import RealFile
 
 READ_S = 0.05
 RECORD_BYTES, RECORDS = 10_000, 200_000

@@ -13,7 +13,7 @@ import pytest
 from ottla.records.stream import end_offset
 from ottla.simulator.disk import SimDisk
 from ottla.simulator.loop import simulate
-from ottla.storage import real_disk
+from ottla.storage import real_disk, real_file
 from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
 from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError
 from ottla.storage.partition_log import PartitionLog
@@ -114,7 +114,7 @@ def test_a_real_file_returns_only_what_is_cached(tmp_path: Path, monkeypatch: py
     file = disk.open("file", create=True)
     file.append(b"old new")
     assert bytes(file.read_cached(4, 100)) == b"new"
-    monkeypatch.setattr(real_disk, "RECENT_BYTES", 3)
+    monkeypatch.setattr(real_file, "RECENT_BYTES", 3)
     for preadv in (lambda *_: 1, unsupported):
         monkeypatch.setattr(os, "preadv", preadv)
         with pytest.raises(BlockingIOError):

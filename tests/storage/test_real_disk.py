@@ -17,7 +17,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from ottla.simulator.disk import SimDisk
-from ottla.storage import file_sync, real_disk
+from ottla.storage import file_sync, real_disk, real_syncs
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.real_disk import RealDisk
@@ -206,9 +206,9 @@ def test_a_write_error_of_the_file_system_fails_all_later_syncs(
     tmp_path: Path, code: int, lasts: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Linux reports it to only one caller, who may not be the owner of the file."""
-    monkeypatch.setattr(real_disk, "sync_file_system", Mock(side_effect=[OSError(code, "failed"), None]))
+    monkeypatch.setattr(real_syncs, "sync_file_system", Mock(side_effect=[OSError(code, "failed"), None]))
     disk = RealDisk(tmp_path)
-    disk._syncfs = True
+    disk._syncs._syncfs = True
     files = [disk.open(f"f{number}", create=True) for number in range(20)]
     with pytest.raises(OSError, match="failed"):
         run(disk.sync(files))
@@ -227,14 +227,14 @@ def test_many_files_are_synced_with_one_call(tmp_path: Path, syncfs: bool, monke
             calls.append(name)
             real(what)  # type: ignore[operator]
 
-        monkeypatch.setattr(real_disk, name, call)
+        monkeypatch.setattr(real_syncs, name, call)
     disk = RealDisk(tmp_path)
-    disk._syncfs = disk._syncfs and syncfs
+    disk._syncs._syncfs = disk._syncs._syncfs and syncfs
     files = [disk.open(f"f{number}", create=True) for number in range(20)]
     for file in files:
         file.append(b"x")
     run(disk.sync(files))
-    if disk._syncfs:
+    if disk._syncs._syncfs:
         assert calls == ["sync_file_system"]
     else:
         assert calls.count("sync_data") == 20
@@ -249,7 +249,7 @@ def syncs(monkeypatch: pytest.MonkeyPatch) -> Mock:
     """Record the system calls that sync, on a version of Linux whose syncfs reports errors."""
     calls = Mock()
     for name in ("sync_file_system", "sync_data", "sync_path"):
-        monkeypatch.setattr(real_disk, name, getattr(calls, name))
+        monkeypatch.setattr(real_syncs, name, getattr(calls, name))
     monkeypatch.setattr(file_sync, "_SYNCFS_REPORTS_ERRORS_SINCE", (0, 0))
     return calls
 
@@ -258,17 +258,17 @@ def syncs(monkeypatch: pytest.MonkeyPatch) -> Mock:
 def test_syncfs_is_not_used_on_an_unknown_file_system(syncs: Mock) -> None:
     """FUSE, for example, reports success without passing the call on."""
     disk = RealDisk("/proc/self/fdinfo")
-    run(disk.sync_folder("/".join("a" * real_disk.SYNCFS_FROM_FILES)))
+    run(disk.sync_folder("/".join("a" * real_syncs.SYNCFS_FROM_FILES)))
     assert {call[0] for call in syncs.mock_calls} == {"sync_path"}
     disk.close()
 
 
 def test_without_syncfs_many_files_are_synced_at_the_same_time(tmp_path: Path, syncs: Mock) -> None:
-    with patch.object(real_disk, "is_syncfs_reliable", return_value=False):
+    with patch.object(real_syncs, "is_syncfs_reliable", return_value=False):
         disk = RealDisk(tmp_path)
     files = [disk.open(f"f{number}", create=True) for number in range(32)]
     run(disk.sync(files[:1]))
-    assert len(disk._sync_threads._threads) == 1
+    assert len(disk._syncs.threads._threads) == 1
     all_syncing = threading.Barrier(len(files), timeout=LIMIT_S)
     syncs.sync_data.side_effect = lambda _: all_syncing.wait()
     run(disk.sync(files))
@@ -279,7 +279,7 @@ def test_without_syncfs_many_files_are_synced_at_the_same_time(tmp_path: Path, s
 def test_syncfs_is_not_used_for_a_file_on_another_file_system(tmp_path: Path, syncs: Mock) -> None:
     (tmp_path / "link").symlink_to("/proc/self/comm")
     disk = RealDisk(tmp_path)
-    disk._syncfs = True
+    disk._syncs._syncfs = True
     files = [disk.open(f"f{number}", create=True) for number in range(20)]
     run(disk.sync([*files, disk.open("link")]))
     assert [call[0] for call in syncs.mock_calls] == ["sync_data"] * 21 + ["sync_path"]
@@ -377,7 +377,7 @@ def test_write_out_reports_errors(tmp_path: Path) -> None:
 
 def test_the_directory_of_a_new_file_is_synced_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folders: list[str] = []
-    monkeypatch.setattr(real_disk, "sync_path", lambda path: folders.append(Path(path).name))
+    monkeypatch.setattr(real_syncs, "sync_path", lambda path: folders.append(Path(path).name))
     disk = RealDisk(tmp_path)
     disk.make_folder("a/b")
     file = disk.open("a/b/f", create=True)
@@ -398,7 +398,7 @@ def test_a_failed_sync_of_a_directory_is_repeated(tmp_path: Path, monkeypatch: p
     def fail(path: str) -> None:
         raise OSError(errno.EIO, "no", path)
 
-    monkeypatch.setattr(real_disk, "sync_path", fail)
+    monkeypatch.setattr(real_syncs, "sync_path", fail)
     for _ in range(2):
         with pytest.raises(OSError, match="no"):
             run(disk.sync([file]))
@@ -454,7 +454,7 @@ def test_a_cancelled_sync_waits_for_its_threads(tmp_path: Path, monkeypatch: pyt
         entered.set()
         released.wait()
 
-    monkeypatch.setattr(real_disk, "sync_data", blocked_sync)
+    monkeypatch.setattr(real_syncs, "sync_data", blocked_sync)
 
     async def story() -> None:
         async with asyncio.TaskGroup() as group:
@@ -497,7 +497,7 @@ async def test_a_disk_forgets_removed_folders_and_syncs_new_ones_with_their_name
         assert may_sync.wait(LIMIT_S)
         synced.append(Path(path).name)
 
-    monkeypatch.setattr(real_disk, "sync_path", sync_path)
+    monkeypatch.setattr(real_syncs, "sync_path", sync_path)
     disk.make_folder("log")
     old = disk.open("log/0.log", create=True)
     syncing = asyncio.get_running_loop().create_task(disk.sync([old]))
@@ -513,5 +513,5 @@ async def test_a_disk_forgets_removed_folders_and_syncs_new_ones_with_their_name
     for file, folder in ((old, "deleted"), (new, "log")):
         file.close()
         await disk.remove(folder)
-    assert {*disk._name_changes, *disk._names_synced} == {""}
+    assert {*disk._syncs._name_changes, *disk._syncs._names_synced} == {""}
     disk.close()

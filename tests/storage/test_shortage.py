@@ -20,7 +20,7 @@ from ottla.cluster.peers.network import Peer, Probe
 from ottla.kraft.raft.messages import HardState
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.store import RaftStore
-from ottla.storage import real_disk, spare_descriptor
+from ottla.storage import real_syncs, spare_descriptor
 from ottla.storage.errors import TooManyFilesError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory, LogIdentity
@@ -77,7 +77,7 @@ def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) ->
 
 async def test_new_logs_are_synced_while_all_file_descriptors_are_in_use(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
-    disk._syncfs = False
+    disk._syncs._syncfs = False
     synced: set[int] = set()
     with patch.object(spare_descriptor, "sync_file", lambda fd: synced.add(os.fstat(fd).st_ino)):
         for name in "abc":
@@ -113,7 +113,7 @@ async def test_a_failed_sync_of_a_folder_is_not_repeated_during_a_shortage(tmp_p
     disk = RealDisk(tmp_path)
     disk.make_folder("a")
     errors = [OSError(errno.EMFILE, "open failed", "a"), OSError(code, "fsync failed")]
-    with patch.object(real_disk, "sync_path", side_effect=errors), pytest.raises(OSError, match="fsync failed"):
+    with patch.object(real_syncs, "sync_path", side_effect=errors), pytest.raises(OSError, match="fsync failed"):
         await disk.sync_folder("a")
     disk.close()
 
