@@ -23,7 +23,7 @@ from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.replication.next_record import NextRecord, find_next_record
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
-from ottla.cluster.shares.coordinator import ShareCoordinator
+from ottla.cluster.shares.core.coordinator import ShareCoordinator
 from ottla.common.clock import Clock
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata

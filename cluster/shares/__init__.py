@@ -1,6 +1,8 @@
-"""Share-partitions (KIP-932): the records of a partition that a share group has locked, accepted or not yet got. Pure.
+"""Share groups (KIP-932). Three nodes work together for each share-partition:
 
-Start with `partition.py`, the locks and delivery counts that the partition's leader keeps. It stores them as a snapshot
-(`records.py`) with the share coordinator (`coordinator.py`). `cluster/services/shares` connects these to the broker,
-and `cluster/groups/share` has the members of the groups.
+- The group's coordinator has the members, and knows which partitions the group has (`groups.py`, `group_states.py`).
+- The partition's leader has the locks, and alone changes the state (`fetch.py`, `leaders.py`, `leader.py`).
+- The share coordinator stores the state (`coordinators.py`).
+
+`messages.py` has the requests between them, and `core/` the state machines. The members are in `cluster/groups/share`.
 """

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from ottla.cluster.groups.records import group_record
 from ottla.cluster.groups.records.group_record import OffsetCommitKey, OffsetCommitValue
-from ottla.cluster.shares import records as share_records
+from ottla.cluster.shares.core import records as share_records
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from ottla.records.replaced_values import NewValue

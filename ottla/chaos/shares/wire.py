@@ -15,8 +15,8 @@ from ottla.chaos.shares.worker import KILLED, Decisions, ShareWorker
 from ottla.client.errors import BrokerError, ClientError
 from ottla.client.kafka.client import KafkaClient
 from ottla.client.kafka.errors import broker_error, raise_for_code
-from ottla.cluster.shares.acknowledgements import AcknowledgeType
-from ottla.cluster.shares.sessions import FINAL_EPOCH
+from ottla.cluster.shares.core.acknowledgements import AcknowledgeType
+from ottla.cluster.shares.core.sessions import FINAL_EPOCH
 from ottla.errors import ErrorCode
 from ottla.records.stream import decode_batches
 from ottla.wire.messages import share_acknowledge, share_fetch

@@ -17,7 +17,7 @@ from ottla.chaos.shares.worker import MemberKilledError, ShareWorker
 from ottla.chaos.targets.ports import ChaosTarget
 from ottla.client.errors import ClientError
 from ottla.client.kafka.errors import raise_for_code
-from ottla.cluster.shares.records import SharePartitionKey
+from ottla.cluster.shares.core.records import SharePartitionKey
 from ottla.common.concurrency import wait_for_futures
 from ottla.wire.messages import describe_share_group_offsets as describing
 from ottla.wire.messages import incremental_alter_configs as configs

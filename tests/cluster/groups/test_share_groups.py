@@ -20,9 +20,9 @@ from ottla.cluster.groups.records.share import ShareGroupMemberMetadataValue
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.cluster.groups.share import groups
 from ottla.cluster.groups.share.state import NEW_MEMBER, NO_GROUP, GroupTopic, ShareGroupState, changed_records
-from ottla.cluster.groups.share_requests import ShareHeartbeat
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot
+from ottla.cluster.shares.core.group_requests import ShareHeartbeat
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest

@@ -40,7 +40,7 @@ from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.shares.partition import SharePartition
+from ottla.cluster.shares.core.partition import SharePartition
 from ottla.cluster.transactions.coordinator import TransactionCoordinator, TransactionStep
 from ottla.cluster.transactions.requests import InitProducer
 from ottla.kraft.metadata.degradation import Degradation, Reason

@@ -10,8 +10,8 @@ from ottla.client.kafka.connection import BrokerConnection
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.offsets import OffsetQuery
-from ottla.cluster.shares.acknowledgements import AcknowledgeType
-from ottla.cluster.shares.records import SharePartitionKey
+from ottla.cluster.shares.core.acknowledgements import AcknowledgeType
+from ottla.cluster.shares.core.records import SharePartitionKey
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import requests
 from ottla.kraft.metadata.errors import Refusal

@@ -7,9 +7,9 @@ from unittest.mock import patch
 import pytest
 
 from ottla.cluster.services.quota_buckets import BURST_S
-from ottla.cluster.services.shares.coordinators import CLEANUP_S
-from ottla.cluster.services.shares.leader import IDLE_MS
-from ottla.cluster.shares import sessions
+from ottla.cluster.shares.coordinators import CLEANUP_S
+from ottla.cluster.shares.core import sessions
+from ottla.cluster.shares.leader import IDLE_MS
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.requests import AlterClientQuotas, CreatePartitions, DeleteTopics, QuotaAlteration

@@ -12,16 +12,16 @@ from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.groups.share_requests import StatesDeleted
 from ottla.cluster.object_storage.backups.consistent_cut import STEPS
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.leaders.downloads import Downloader
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.offsets import OffsetQuery
-from ottla.cluster.services.shares.group_states import GroupStates
-from ottla.cluster.services.shares.messages import LoadSharePartition
-from ottla.cluster.shares.coordinator import WriteState
-from ottla.cluster.shares.records import SharePartitionKey
+from ottla.cluster.shares.core.coordinator import WriteState
+from ottla.cluster.shares.core.group_requests import StatesDeleted
+from ottla.cluster.shares.core.records import SharePartitionKey
+from ottla.cluster.shares.group_states import GroupStates
+from ottla.cluster.shares.messages import LoadSharePartition
 from ottla.errors import ErrorCode
 from ottla.kraft import recovery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic

@@ -31,8 +31,8 @@ from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.metrics import exporter_names, kafka_names, reports
 from ottla.cluster.node.node_sampling import observe_broker
 from ottla.cluster.node.node_survey import NodeSurvey
-from ottla.cluster.services.shares import leader
-from ottla.cluster.shares.errors import UnknownSharePartitionError
+from ottla.cluster.shares import leader
+from ottla.cluster.shares.core.errors import UnknownSharePartitionError
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, SHARE_STATE_TOPIC
 from ottla.simulator.cluster import until

@@ -13,11 +13,11 @@ from ottla.cluster.listeners.kafka.idle_polls import MAX_WAIT_S
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.send_budget import SendBudget
-from ottla.cluster.services.shares.acquisition import FetchLimits
-from ottla.cluster.services.shares.fetch import ShareFetched, ShareFetchService, ShareRequest
-from ottla.cluster.shares.acknowledgements import AcknowledgementBatch
-from ottla.cluster.shares.errors import InvalidShareRequestError, ShareSessionLimitReachedError
-from ottla.cluster.shares.sessions import INITIAL_EPOCH, PARTITIONS_MAX, SessionPartition
+from ottla.cluster.shares.acquisition import FetchLimits
+from ottla.cluster.shares.core.acknowledgements import AcknowledgementBatch
+from ottla.cluster.shares.core.errors import InvalidShareRequestError, ShareSessionLimitReachedError
+from ottla.cluster.shares.core.sessions import INITIAL_EPOCH, PARTITIONS_MAX, SessionPartition
+from ottla.cluster.shares.fetch import ShareFetched, ShareFetchService, ShareRequest
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.records import NIL_ID

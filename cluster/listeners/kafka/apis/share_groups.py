@@ -14,8 +14,8 @@ from ottla.cluster.listeners.kafka.apis.group_admin import GROUP_OPERATIONS
 from ottla.cluster.listeners.kafka.apis.groups import KafkaGroups
 from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.security.authorization.requirements import GROUP
-from ottla.cluster.services.shares.groups import ShareGroupService
-from ottla.cluster.services.shares.messages import SharePartitionOffsets
+from ottla.cluster.shares.groups import ShareGroupService
+from ottla.cluster.shares.messages import SharePartitionOffsets
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.records import NIL_ID
 from ottla.kraft.metadata_cache import Metadata

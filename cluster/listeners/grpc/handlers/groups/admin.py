@@ -30,7 +30,7 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorTopic
 from ottla.cluster.services.groups import GroupService
-from ottla.cluster.services.shares.groups import ShareGroupService
+from ottla.cluster.shares.groups import ShareGroupService
 from ottla.errors import OttlaError
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb

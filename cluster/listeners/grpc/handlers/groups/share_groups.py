@@ -9,8 +9,8 @@ from ottla.cluster.listeners.assignments import encoded_assignment
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import UNKNOWN
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.shares.groups import ShareGroupService
-from ottla.cluster.services.shares.messages import SharePartitionOffsets
+from ottla.cluster.shares.groups import ShareGroupService
+from ottla.cluster.shares.messages import SharePartitionOffsets
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.v1 import groups_pb2 as pb

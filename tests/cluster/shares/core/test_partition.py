@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.shares.acknowledgements import Acknowledgement, AcknowledgeType, checked_acknowledgements
-from ottla.cluster.shares.errors import InvalidRecordStateError, InvalidShareRequestError
-from ottla.cluster.shares.log_batches import LogBatches
-from ottla.cluster.shares.partition import ACQUIRED, Demand, SharePartition
+from ottla.cluster.shares.core.acknowledgements import Acknowledgement, AcknowledgeType, checked_acknowledgements
+from ottla.cluster.shares.core.errors import InvalidRecordStateError, InvalidShareRequestError
+from ottla.cluster.shares.core.log_batches import LogBatches
+from ottla.cluster.shares.core.partition import ACQUIRED, Demand, SharePartition
 from ottla.kraft.metadata.share_config import ShareSettings
 from ottla.records.batch import iter_headers
 from ottla.records.record import BatchBuilder

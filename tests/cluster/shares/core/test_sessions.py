@@ -4,12 +4,12 @@ from uuid import UUID
 
 import pytest
 
-from ottla.cluster.shares.errors import (
+from ottla.cluster.shares.core.errors import (
     InvalidShareSessionEpochError,
     ShareSessionLimitReachedError,
     ShareSessionNotFoundError,
 )
-from ottla.cluster.shares.sessions import PARTITIONS_MAX, SESSIONS_PER_CONNECTION, ShareSession, ShareSessions
+from ottla.cluster.shares.core.sessions import PARTITIONS_MAX, SESSIONS_PER_CONNECTION, ShareSession, ShareSessions
 
 FIRST, SECOND = (UUID(int=1), 0), (UUID(int=1), 1)
 

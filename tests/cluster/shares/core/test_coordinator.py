@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.timestamps import Timestamps
-from ottla.cluster.shares import coordinator as module
-from ottla.cluster.shares.coordinator import ShareCoordinator, StateVersion
-from ottla.cluster.shares.errors import FencedStateEpochError, TooManySharePartitionsError
-from ottla.cluster.shares.records import (
+from ottla.cluster.shares.core import coordinator as module
+from ottla.cluster.shares.core.coordinator import ShareCoordinator, StateVersion
+from ottla.cluster.shares.core.errors import FencedStateEpochError, TooManySharePartitionsError
+from ottla.cluster.shares.core.records import (
     DeliveryState,
     SharePartitionKey,
     ShareSnapshot,

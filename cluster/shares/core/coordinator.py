@@ -16,8 +16,8 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.share_limit import ShareLimit
 from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
-from ottla.cluster.shares.errors import FencedStateEpochError, TooManySharePartitionsError
-from ottla.cluster.shares.records import SharePartitionKey, ShareSnapshot, ShareStateRecord, decode_record
+from ottla.cluster.shares.core.errors import FencedStateEpochError, TooManySharePartitionsError
+from ottla.cluster.shares.core.records import SharePartitionKey, ShareSnapshot, ShareStateRecord, decode_record
 from ottla.kraft.metadata.config_engine import INT32_MAX
 
 STATES_MAX = 20_000

@@ -11,8 +11,14 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.services.coordinator_locator import CoordinatorTopic
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.cluster.services.shares.messages import SHARE_STATE
-from ottla.cluster.shares.coordinator import DeleteTopicStates, ReadState, ShareCoordinator, StoredState, WriteState
+from ottla.cluster.shares.core.coordinator import (
+    DeleteTopicStates,
+    ReadState,
+    ShareCoordinator,
+    StoredState,
+    WriteState,
+)
+from ottla.cluster.shares.messages import SHARE_STATE
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
 

@@ -11,10 +11,10 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.changed_partitions import ChangedPartitions
 from ottla.cluster.services.fetch import DISK_BYTES_MAX, FetchClient, Fetched, FetchPosition, FetchService, Isolation
 from ottla.cluster.services.send_budget import Reservation
-from ottla.cluster.services.shares.leader import Outcome, SharePartitionLeader
-from ottla.cluster.shares.log_batches import LogBatches
-from ottla.cluster.shares.partition import Demand, InFlight, SharePartition
-from ottla.cluster.shares.sessions import SessionPartition, ShareSession
+from ottla.cluster.shares.core.log_batches import LogBatches
+from ottla.cluster.shares.core.partition import Demand, InFlight, SharePartition
+from ottla.cluster.shares.core.sessions import SessionPartition, ShareSession
+from ottla.cluster.shares.leader import Outcome, SharePartitionLeader
 from ottla.common.concurrency import shielded
 from ottla.errors import ErrorCode, OttlaError
 from ottla.storage.disk_reads import read_without_blocking

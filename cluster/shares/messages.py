@@ -7,8 +7,8 @@ from msgspec import Struct
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.security.caller import ANONYMOUS, THIS_BROKER, Caller
-from ottla.cluster.shares.coordinator import ReadState, StoredState, WriteState
-from ottla.cluster.shares.records import SharePartitionKey
+from ottla.cluster.shares.core.coordinator import ReadState, StoredState, WriteState
+from ottla.cluster.shares.core.records import SharePartitionKey
 
 
 class LoadSharePartition(Struct, frozen=True, array_like=True):

@@ -4,7 +4,7 @@ from collections.abc import Collection
 from uuid import UUID
 
 from ottla.cluster.security.fair_shares import FairShares
-from ottla.cluster.shares.errors import (
+from ottla.cluster.shares.core.errors import (
     InvalidShareSessionEpochError,
     ShareSessionLimitReachedError,
     ShareSessionNotFoundError,

@@ -20,11 +20,11 @@ from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
-from ottla.cluster.services.shares.messages import Action, AskIntent, Intent, SharePartitionOffsets
-from ottla.cluster.shares.coordinator import ReadState, StateVersion, StoredState, WriteState
-from ottla.cluster.shares.errors import TooManySharePartitionsError, UnknownSharePartitionError
-from ottla.cluster.shares.partition import InFlight, SharePartition
-from ottla.cluster.shares.records import SharePartitionKey, ShareSnapshot
+from ottla.cluster.shares.core.coordinator import ReadState, StateVersion, StoredState, WriteState
+from ottla.cluster.shares.core.errors import TooManySharePartitionsError, UnknownSharePartitionError
+from ottla.cluster.shares.core.partition import InFlight, SharePartition
+from ottla.cluster.shares.core.records import SharePartitionKey, ShareSnapshot
+from ottla.cluster.shares.messages import Action, AskIntent, Intent, SharePartitionOffsets
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError

@@ -16,7 +16,6 @@ from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.share.groups import check_group_id, check_member_ids
 from ottla.cluster.groups.share.state import NO_GROUP, ShareGroupState
-from ottla.cluster.groups.share_requests import ShareHeartbeat
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.security.audit.events import AuditKind
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
@@ -24,10 +23,11 @@ from ottla.cluster.security.authorization.request_access import RequestAccess
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.group_audit import GroupAudit
-from ottla.cluster.services.shares.group_states import GroupStates, keys_of
-from ottla.cluster.services.shares.messages import SharePartitionOffsets
-from ottla.cluster.shares.errors import TooManySharePartitionsError
-from ottla.cluster.shares.records import SharePartitionKey
+from ottla.cluster.shares.core.errors import TooManySharePartitionsError
+from ottla.cluster.shares.core.group_requests import ShareHeartbeat
+from ottla.cluster.shares.core.records import SharePartitionKey
+from ottla.cluster.shares.group_states import GroupStates, keys_of
+from ottla.cluster.shares.messages import SharePartitionOffsets
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata_cache import Metadata

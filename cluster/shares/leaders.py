@@ -9,9 +9,9 @@ from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.shares.leader import LeaderDependencies, Outcome, SharePartitionLeader
-from ottla.cluster.services.shares.messages import LOAD_SHARE_PARTITION, LoadSharePartition, SharePartitionOffsets
-from ottla.cluster.shares.records import SharePartitionKey
+from ottla.cluster.shares.core.records import SharePartitionKey
+from ottla.cluster.shares.leader import LeaderDependencies, Outcome, SharePartitionLeader
+from ottla.cluster.shares.messages import LOAD_SHARE_PARTITION, LoadSharePartition, SharePartitionOffsets
 from ottla.common.concurrency import shielded
 
 LOADS_MAX = 20_000

@@ -5,7 +5,7 @@ from enum import IntEnum
 from itertools import groupby
 from typing import NamedTuple, Protocol
 
-from ottla.cluster.shares.errors import InvalidShareRequestError
+from ottla.cluster.shares.core.errors import InvalidShareRequestError
 
 ITEMS_MAX = 20_000
 """The most batches and types for one partition in a request: two for each lock that a share-partition can have."""

@@ -16,13 +16,13 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.send_budget import Reservation
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.shares.acquisition import Acquired, Acquisition, FetchLimits
-from ottla.cluster.services.shares.leader import WRITE_TIMEOUT_S, Outcome, SharePartitionLeader
-from ottla.cluster.services.shares.leaders import SharePartitionLeaders
-from ottla.cluster.shares.acknowledgements import AcknowledgementBatch, checked_acknowledgements
-from ottla.cluster.shares.errors import InvalidRecordStateError, InvalidShareRequestError
-from ottla.cluster.shares.records import SharePartitionKey
-from ottla.cluster.shares.sessions import FINAL_EPOCH, INITIAL_EPOCH, SessionPartition, ShareSession, ShareSessions
+from ottla.cluster.shares.acquisition import Acquired, Acquisition, FetchLimits
+from ottla.cluster.shares.core.acknowledgements import AcknowledgementBatch, checked_acknowledgements
+from ottla.cluster.shares.core.errors import InvalidRecordStateError, InvalidShareRequestError
+from ottla.cluster.shares.core.records import SharePartitionKey
+from ottla.cluster.shares.core.sessions import FINAL_EPOCH, INITIAL_EPOCH, SessionPartition, ShareSession, ShareSessions
+from ottla.cluster.shares.leader import WRITE_TIMEOUT_S, Outcome, SharePartitionLeader
+from ottla.cluster.shares.leaders import SharePartitionLeaders
 from ottla.common.concurrency import wait_for_futures
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicIdError

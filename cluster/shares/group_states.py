@@ -19,14 +19,14 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.share.state import NO_GROUP, SharePartitions
-from ottla.cluster.groups.share_requests import BeginChange, StatesDeleted, StatesStored
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import RpcEndpoint
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.cluster.services.shares.leader import WRITE_TIMEOUT_S
-from ottla.cluster.services.shares.messages import Action, AskIntent, Intent, LoadSharePartition, SharePartitionOffsets
-from ottla.cluster.shares.errors import TooManySharePartitionsError
-from ottla.cluster.shares.records import SharePartitionKey
+from ottla.cluster.shares.core.errors import TooManySharePartitionsError
+from ottla.cluster.shares.core.group_requests import BeginChange, StatesDeleted, StatesStored
+from ottla.cluster.shares.core.records import SharePartitionKey
+from ottla.cluster.shares.leader import WRITE_TIMEOUT_S
+from ottla.cluster.shares.messages import Action, AskIntent, Intent, LoadSharePartition, SharePartitionOffsets
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
-from ottla.cluster.shares.acknowledgements import Acknowledgement, AcknowledgeType
-from ottla.cluster.shares.errors import InvalidRecordStateError, InvalidShareRequestError
-from ottla.cluster.shares.log_batches import LogBatches
-from ottla.cluster.shares.records import DeliveryState, StateBatch
+from ottla.cluster.shares.core.acknowledgements import Acknowledgement, AcknowledgeType
+from ottla.cluster.shares.core.errors import InvalidRecordStateError, InvalidShareRequestError
+from ottla.cluster.shares.core.log_batches import LogBatches
+from ottla.cluster.shares.core.records import DeliveryState, StateBatch
 from ottla.kraft.metadata.share_config import ShareSettings
 
 AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVED = DeliveryState
