@@ -7,10 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.cluster.peers.network import TrafficClass
-from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.transactions.requests import AddPartitions
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.producers.errors import ConcurrentTransactionsError, InvalidProducerEpochError
@@ -24,9 +21,8 @@ class Verified(NamedTuple):
     offset: int
 
 
-VERIFY: RpcMethod[AddPartitions, Verified] = RpcMethod(
-    "VerifyTransaction", AddPartitions, Verified, TrafficClass.CLIENTS
-)
+AskCoordinator = Callable[[ProducerIdAndEpoch, tuple[tuple[str, int], ...]], Awaitable[Verified]]
+"""Verifies or adds a producer's partitions, given by topic and index."""
 
 
 class ProducerTransaction:
@@ -35,9 +31,7 @@ class ProducerTransaction:
     Call `verify`, and then `check` in the same step as the append.
     """
 
-    def __init__(
-        self, ask: Callable[[AddPartitions], Awaitable[Verified]], transactional_id: str, *, adds_partitions: bool
-    ) -> None:
+    def __init__(self, ask: AskCoordinator, transactional_id: str, *, adds_partitions: bool) -> None:
         self.adds_partitions = adds_partitions
         self._ask_coordinator = ask
         self._transactional_id = transactional_id
@@ -56,10 +50,9 @@ class ProducerTransaction:
         """Let the coordinator verify or add the partitions. `check` raises any error."""
         keys = [(partition, partition.leader_epoch, producer) for partition in partitions]
         names = tuple((partition.topic, partition.identity.partition) for partition in partitions)
-        request = AddPartitions(self._transactional_id, producer, names, verify_only=not self.adds_partitions)
         result: Verified | OttlaError
         try:
-            result = await self._ask_coordinator(request)
+            result = await self._ask_coordinator(producer, names)
         except OttlaError as error:
             result = error
             if error.retriable:

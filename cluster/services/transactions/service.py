@@ -10,13 +10,13 @@ from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.routes import Route
-from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.cluster.services.producer_transaction import VERIFY, ProducerTransaction, Verified
+from ottla.cluster.services.producer_transaction import ProducerTransaction, Verified
 from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX
 from ottla.cluster.transactions.coordinators import COMMIT_TIMEOUT_S, TransactionCoordinators
 from ottla.cluster.transactions.errors import InvalidTransactionTimeoutError, TransactionalIdNotFoundError
@@ -32,6 +32,9 @@ from ottla.records.transactions import ProducerIdAndEpoch
 ID_BYTES_MAX = 1000
 VERIFY_S = 1.0
 """How long a verification is repeated after errors. The producer then sends its batch again."""
+VERIFY: RpcMethod[AddPartitions, Verified] = RpcMethod(
+    "VerifyTransaction", AddPartitions, Verified, TrafficClass.CLIENTS
+)
 
 
 class TransactionService:
@@ -123,14 +126,20 @@ class TransactionService:
         to the transaction instead of the client (KIP-890).
         """
         self._check_id(caller, request, transactional_id)
-        return ProducerTransaction(self._verify, transactional_id, adds_partitions=adds_partitions)
+        ask = partial(self._verify, transactional_id, not adds_partitions)
+        return ProducerTransaction(ask, transactional_id, adds_partitions=adds_partitions)
 
     def publish_transaction(self, transactional_id: str) -> ProducerTransaction:
         """Return the transaction for a batch of an atomic publish. A node has chosen its id, so it needs no right."""
-        return ProducerTransaction(self._verify, transactional_id, adds_partitions=False)
+        return ProducerTransaction(
+            partial(self._verify, transactional_id, True), transactional_id, adds_partitions=False
+        )
 
-    async def _verify(self, request: AddPartitions) -> Verified:
+    async def _verify(
+        self, key: str, verify_only: bool, producer: ProducerIdAndEpoch, partitions: tuple[TopicPartition, ...]
+    ) -> Verified:
         """Ask the coordinator, which answers once its log is committed. Raises PeerGoneError and its errors."""
+        request = AddPartitions(key, producer, partitions, verify_only)
 
         def route() -> tuple[int, Route, bool]:
             # Without a lease, this node may not learn of another coordinator.
