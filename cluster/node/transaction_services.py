@@ -2,12 +2,12 @@
 
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.services.coordinator_locator import TransactionCoordinatorLocator
-from ottla.cluster.services.transactions.admin import TransactionAdminService
-from ottla.cluster.services.transactions.markers import MarkerSender, MarkerWriter
-from ottla.cluster.services.transactions.open_transactions import OpenTransactionService
-from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.settings.dynamic_config import DynamicConfig
+from ottla.cluster.transactions.admin import TransactionAdminService
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
+from ottla.cluster.transactions.markers import MarkerSender, MarkerWriter
+from ottla.cluster.transactions.open_transactions import OpenTransactionService
+from ottla.cluster.transactions.service import TransactionService
 
 
 class TransactionServices:

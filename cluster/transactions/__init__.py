@@ -1,5 +1,5 @@
-"""Coordinates transactions: owns the state of each transactional id in `__transaction_state` (KIP-98, KIP-890).
+"""Transactions (KIP-98, KIP-890): checks requests, passes them to the coordinators, and applies their decisions.
 
-Start with `records`, which has the states and their transitions, and `requests`, which makes them. `coordinator` holds
-the ids of one partition, and `coordinators` runs it. Markers are sent by `cluster/services/transactions`.
+Start with `service`. `coordinators` runs the state machines of `core/`. `services/producer_transaction` guards a
+transaction's first batch, and `markers` ends it.
 """

@@ -19,9 +19,9 @@ from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.counters import TransactionCounters
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.settings.dynamic_config import DynamicConfig
-from ottla.cluster.transactions.coordinator import IDS_PER_STEP, TransactionCoordinator
-from ottla.cluster.transactions.errors import CoordinatorFullError, ProducerIdNeededError
-from ottla.cluster.transactions.requests import ExpireIds
+from ottla.cluster.transactions.core.coordinator import IDS_PER_STEP, TransactionCoordinator
+from ottla.cluster.transactions.core.errors import CoordinatorFullError, ProducerIdNeededError
+from ottla.cluster.transactions.core.requests import ExpireIds
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError

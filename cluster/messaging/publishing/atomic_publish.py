@@ -22,10 +22,10 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import TransactionCoordinatorLocator
 from ottla.cluster.services.produce import PartitionBatches
-from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX, TransactionCoordinator
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
-from ottla.cluster.transactions.records import TransactionMetadata, TransactionState
-from ottla.cluster.transactions.requests import BeginPublish, EndTransaction
+from ottla.cluster.transactions.core.coordinator import PUBLISH_PREFIX, TransactionCoordinator
+from ottla.cluster.transactions.core.records import TransactionMetadata, TransactionState
+from ottla.cluster.transactions.core.requests import BeginPublish, EndTransaction
 from ottla.common.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError

@@ -27,7 +27,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.transactions.service import TransactionService
+from ottla.cluster.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.waiting import fail

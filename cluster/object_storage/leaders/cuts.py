@@ -14,7 +14,7 @@ from ottla.cluster.object_storage.leaders.compacted import has_erased_records
 from ottla.cluster.object_storage.messages import BackupError, CutStep
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.cluster.transactions.records import TransactionMetadata
+from ottla.cluster.transactions.core.records import TransactionMetadata
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC

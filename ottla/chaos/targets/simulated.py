@@ -23,11 +23,11 @@ from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.messages import OBJECT_STORAGE
 from ottla.cluster.replication.housekeeping import CHECKPOINT_ROUND_S
-from ottla.cluster.services.transactions.markers import WRITE_MARKERS
-from ottla.cluster.services.transactions.service import VERIFY
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.shares.messages import LOAD_SHARE_PARTITION, SHARE_STATE
+from ottla.cluster.transactions.markers import WRITE_MARKERS
+from ottla.cluster.transactions.service import VERIFY
 from ottla.common.node_log import get_logger
 from ottla.common.wording import counted
 from ottla.errors import OttlaError, first_error

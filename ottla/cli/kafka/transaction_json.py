@@ -3,7 +3,7 @@
 import json
 from functools import partial
 
-from ottla.cluster.transactions.records import TransactionState, by_topic, decode_record
+from ottla.cluster.transactions.core.records import TransactionState, by_topic, decode_record
 
 _compact = partial(json.dumps, separators=(",", ":"), ensure_ascii=False)
 

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
-from ottla.cluster.transactions.records import decode_record
+from ottla.cluster.transactions.core.records import decode_record
 from ottla.errors import OttlaError
 from ottla.records.batch import iter_headers
 from ottla.records.stream import decode_batches, end_offset

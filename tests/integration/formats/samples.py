@@ -29,7 +29,7 @@ from ottla.cluster.object_storage.backups import catalog
 from ottla.cluster.object_storage.chains import object_format
 from ottla.cluster.replication import applied_metadata, high_watermarks
 from ottla.cluster.shares.core import records as shares
-from ottla.cluster.transactions import records as transactions
+from ottla.cluster.transactions.core import records as transactions
 from ottla.common import formats
 from ottla.kraft import snapshot_file, synced_end
 from ottla.kraft.metadata import records

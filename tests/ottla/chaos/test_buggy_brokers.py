@@ -41,8 +41,8 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.shares.core.partition import SharePartition
-from ottla.cluster.transactions.coordinator import TransactionCoordinator, TransactionStep
-from ottla.cluster.transactions.requests import InitProducer
+from ottla.cluster.transactions.core.coordinator import TransactionCoordinator, TransactionStep
+from ottla.cluster.transactions.core.requests import InitProducer
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.image import MetadataImage

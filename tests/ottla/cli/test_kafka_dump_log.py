@@ -11,7 +11,7 @@ from ottla.cli.kafka.group_json import key_and_value
 from ottla.cli.main.program import app
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue, MemberMetadata
 from ottla.cluster.groups.records.group_record import OffsetCommitKey, OffsetCommitValue, encode_key, encode_value
-from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState
+from ottla.cluster.transactions.core.records import TransactionMetadata, TransactionRecord, TransactionState
 from ottla.kraft.metadata.records import Topic, encode
 from ottla.kraft.raft.messages import EntryKind
 from ottla.records.compression import Compression

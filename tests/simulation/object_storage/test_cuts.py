@@ -10,7 +10,7 @@ from ottla.cluster.object_storage.leaders import cuts
 from ottla.cluster.object_storage.leaders.cuts import HOLD_S
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.services.offsets import OffsetQuery
-from ottla.cluster.services.transactions.markers import MarkerWriter
+from ottla.cluster.transactions.markers import MarkerWriter
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC

@@ -11,7 +11,7 @@ from ottla import App, ClientError, Consumer, Message, OffsetSpec, Producer, Tra
 from ottla.client.cluster_view import ClusterView
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.transactions.coordinator_client import TransactionCoordinatorClient
-from ottla.cluster.services.transactions.markers import MarkerSender
+from ottla.cluster.transactions.markers import MarkerSender
 from ottla.v1 import messaging_pb2, messaging_pb2_grpc
 from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, RollbackError, simulated, with_clients
 from tests.support.seeds import seeds

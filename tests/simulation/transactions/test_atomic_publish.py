@@ -11,7 +11,7 @@ from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
-from ottla.cluster.transactions import coordinator
+from ottla.cluster.transactions.core import coordinator
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from ottla.records.record import BatchBuilder

@@ -12,7 +12,7 @@ from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.transactions.markers import MarkersWritten, MarkerWriter, WriteMarkers
+from ottla.cluster.transactions.markers import MarkersWritten, MarkerWriter, WriteMarkers
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import DeleteTopics
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC

@@ -21,9 +21,9 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.security.audit.events import AuditEvent
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.transactions.markers import MarkerWriter
-from ottla.cluster.services.transactions.open_transactions import OpenTransactionService
-from ottla.cluster.transactions.errors import ProducerFencedError
+from ottla.cluster.transactions.core.errors import ProducerFencedError
+from ottla.cluster.transactions.markers import MarkerWriter
+from ottla.cluster.transactions.open_transactions import OpenTransactionService
 from ottla.console_worker.messages.labeled_records import LABELS, labeled_records
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.simulator.channels import SimChannels

@@ -11,7 +11,7 @@ from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import known_code
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService
-from ottla.cluster.services.transactions.service import TransactionService
+from ottla.cluster.transactions.service import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.api_keys import ApiKey

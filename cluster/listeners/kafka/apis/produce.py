@@ -20,7 +20,7 @@ from ottla.cluster.services.produce import (
 )
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
-from ottla.cluster.services.transactions.service import TransactionService
+from ottla.cluster.transactions.service import TransactionService
 from ottla.common.clock import real_time
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError

@@ -8,7 +8,7 @@ from ottla.cluster.listeners.kafka.transaction_versions import known_code
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import ProducerIdManager
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.transactions.service import TransactionService
+from ottla.cluster.transactions.service import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.topic_names import check_topic_name
 from ottla.records.transactions import ProducerIdAndEpoch

@@ -50,12 +50,12 @@ from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.transactions.markers import MarkerWriter
-from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.shares.fetch import ShareFetchService
 from ottla.cluster.shares.groups import ShareGroupService
+from ottla.cluster.transactions.markers import MarkerWriter
+from ottla.cluster.transactions.service import TransactionService
 from ottla.common.clock import Clock
 from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest

@@ -10,9 +10,9 @@ from ottla.cluster.groups.topics import compiled
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import ADDS_PARTITIONS_FROM, BUMPS_EPOCH_FROM, known_code
 from ottla.cluster.services.groups import GroupService, TransactionalCommit
-from ottla.cluster.services.transactions.markers import MarkerWriter
-from ottla.cluster.services.transactions.service import TransactionService
-from ottla.cluster.transactions.records import TransactionState, by_topic
+from ottla.cluster.transactions.core.records import TransactionState, by_topic
+from ottla.cluster.transactions.markers import MarkerWriter
+from ottla.cluster.transactions.service import TransactionService
 from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch

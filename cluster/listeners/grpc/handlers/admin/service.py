@@ -32,10 +32,10 @@ from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.delete_records import DeleteRecordsForwarder
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.cluster.services.scram_users import RequestedCredential, ScramUserService
-from ottla.cluster.services.transactions.admin import TransactionAdminService
-from ottla.cluster.services.transactions.open_transactions import OpenTransaction, OpenTransactionService
-from ottla.cluster.transactions.records import TransactionMetadata
-from ottla.cluster.transactions.requests import AbortTransaction
+from ottla.cluster.transactions.admin import TransactionAdminService
+from ottla.cluster.transactions.core.records import TransactionMetadata
+from ottla.cluster.transactions.core.requests import AbortTransaction
+from ottla.cluster.transactions.open_transactions import OpenTransaction, OpenTransactionService
 from ottla.common.clock import Clock
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests

@@ -25,8 +25,8 @@ from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable
-from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.shares.groups import ShareGroupService
+from ottla.cluster.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import common_pb2

@@ -24,7 +24,7 @@ from ottla.cluster.services.produce import (
     merge_rejected,
 )
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.transactions.service import TransactionService
+from ottla.cluster.transactions.service import TransactionService
 from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError

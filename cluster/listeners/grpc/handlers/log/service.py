@@ -8,7 +8,7 @@ from ottla.cluster.listeners.grpc.handlers.log.partition_errors import Partition
 from ottla.cluster.listeners.grpc.handlers.log.produce import GrpcProduce
 from ottla.cluster.services.admin import ProducerIdManager
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
-from ottla.cluster.services.transactions.service import TransactionService
+from ottla.cluster.transactions.service import TransactionService
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import log_pb2 as pb
 

@@ -22,10 +22,10 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.produce import Produced, ProduceService
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.transactions.coordinator import Decision
 from ottla.cluster.transactions.coordinators import TransactionCoordinators, TransactionShard
-from ottla.cluster.transactions.records import TopicPartition
-from ottla.cluster.transactions.requests import CompleteTransaction
+from ottla.cluster.transactions.core.coordinator import Decision
+from ottla.cluster.transactions.core.records import TopicPartition
+from ottla.cluster.transactions.core.requests import CompleteTransaction
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger

@@ -24,8 +24,8 @@ from ottla.cluster.security.authorization.requirements import TOPIC, TRANSACTION
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.transactions.markers import MarkerWriter
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
+from ottla.cluster.transactions.markers import MarkerWriter
 from ottla.common.clock import Clock
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC

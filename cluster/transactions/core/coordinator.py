@@ -12,8 +12,8 @@ from typing import NamedTuple
 from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.counters import TransactionCounters
-from ottla.cluster.transactions.errors import CoordinatorFullError, ProducerIdNeededError
-from ottla.cluster.transactions.records import (
+from ottla.cluster.transactions.core.errors import CoordinatorFullError, ProducerIdNeededError
+from ottla.cluster.transactions.core.records import (
     TRANSITIONS,
     TransactionMetadata,
     TransactionRecord,

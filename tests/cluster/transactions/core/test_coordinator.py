@@ -8,10 +8,10 @@ import pytest
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
-from ottla.cluster.transactions import coordinator
-from ottla.cluster.transactions.coordinator import FENCING_EPOCH, Decision, TransactionCoordinator, TransactionStep
-from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState
-from ottla.cluster.transactions.requests import (
+from ottla.cluster.transactions.core import coordinator
+from ottla.cluster.transactions.core.coordinator import FENCING_EPOCH, Decision, TransactionCoordinator, TransactionStep
+from ottla.cluster.transactions.core.records import TransactionMetadata, TransactionRecord, TransactionState
+from ottla.cluster.transactions.core.requests import (
     TRANSACTION_PARTITIONS_MAX,
     TRANSACTION_TOPICS_MAX,
     AddPartitions,

@@ -9,11 +9,11 @@ from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import TransactionCoordinatorLocator
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
-from ottla.cluster.transactions.errors import TransactionalIdNotFoundError
-from ottla.cluster.transactions.records import TransactionMetadata
-from ottla.cluster.transactions.requests import AbortTransaction
+from ottla.cluster.transactions.core.errors import TransactionalIdNotFoundError
+from ottla.cluster.transactions.core.records import TransactionMetadata
+from ottla.cluster.transactions.core.requests import AbortTransaction
+from ottla.cluster.transactions.service import TransactionService
 from ottla.common.callbacks import Callbacks
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 

@@ -17,11 +17,11 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.producer_transaction import ProducerTransaction, Verified
-from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX
 from ottla.cluster.transactions.coordinators import COMMIT_TIMEOUT_S, TransactionCoordinators
-from ottla.cluster.transactions.errors import InvalidTransactionTimeoutError, TransactionalIdNotFoundError
-from ottla.cluster.transactions.records import TopicPartition, TransactionMetadata, by_topic
-from ottla.cluster.transactions.requests import AddPartitions, EndTransaction, InitProducer
+from ottla.cluster.transactions.core.coordinator import PUBLISH_PREFIX
+from ottla.cluster.transactions.core.errors import InvalidTransactionTimeoutError, TransactionalIdNotFoundError
+from ottla.cluster.transactions.core.records import TopicPartition, TransactionMetadata, by_topic
+from ottla.cluster.transactions.core.requests import AddPartitions, EndTransaction, InitProducer
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import InvalidRequestError

@@ -3,8 +3,8 @@
 import pytest
 
 from ottla.cluster.coordination.timestamps import Timestamps
-from ottla.cluster.transactions.coordinator import TransactionCoordinator
-from ottla.cluster.transactions.records import TransactionMetadata, TransactionState
+from ottla.cluster.transactions.core.coordinator import TransactionCoordinator
+from ottla.cluster.transactions.core.records import TransactionMetadata, TransactionState
 from ottla.records.transactions import ProducerIdAndEpoch
 
 

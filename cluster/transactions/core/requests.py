@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
-from ottla.cluster.transactions.coordinator import (
+from ottla.cluster.transactions.core.coordinator import (
     FENCING_EPOCH,
     PUBLISH_PREFIX,
     Decision,
@@ -21,12 +21,12 @@ from ottla.cluster.transactions.coordinator import (
     aborted,
     bumped,
 )
-from ottla.cluster.transactions.errors import (
+from ottla.cluster.transactions.core.errors import (
     InvalidProducerIdMappingError,
     ProducerFencedError,
     TransactionAbortableError,
 )
-from ottla.cluster.transactions.records import TopicPartition, TransactionMetadata, TransactionState
+from ottla.cluster.transactions.core.records import TopicPartition, TransactionMetadata, TransactionState
 from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
