@@ -3,7 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING
 
-from ottla.cluster.listeners.connection_gate import ConnectionGate
+from ottla.cluster.limits.connection_gate import ConnectionGate
 from ottla.cluster.security.authentication.authenticator import Authenticator
 from ottla.cluster.security.authentication.settings import SaslSettings
 from ottla.cluster.settings.security_protocols import SecurityProtocol

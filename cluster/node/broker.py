@@ -31,6 +31,7 @@ from ottla.cluster.failover.recently_fenced import RecentlyFenced
 from ottla.cluster.failover.stop_permission import StopPermission
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.settings_source import GroupSettingsSource
+from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.listeners.grpc.handlers.groups.admin import GrpcGroupAdmin
 from ottla.cluster.membership import directory_id
 from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
@@ -69,7 +70,6 @@ from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions

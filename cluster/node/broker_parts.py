@@ -8,6 +8,7 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.settings_source import GroupSettingsSource
+from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.rpc import PeerRpc
@@ -20,7 +21,6 @@ from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import MetadataCache

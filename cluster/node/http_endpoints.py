@@ -5,13 +5,15 @@ from collections.abc import Iterable, Mapping
 
 from ottla.cluster.console.history.call_metrics import ConsoleCallMetrics
 from ottla.cluster.counters import NodeCounters
+from ottla.cluster.limits.body_budget import BodyBudget
+from ottla.cluster.limits.send_budget import SendBudget
+from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS
-from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.connect import CALLS_MAX, ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_pages
 from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage, StartupPage
@@ -28,8 +30,6 @@ from ottla.cluster.node.node_console import NodeConsole
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.node.platform import HostMember
-from ottla.cluster.security.shared_limit import SharedLimit
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig

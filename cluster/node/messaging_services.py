@@ -3,6 +3,7 @@
 from ottla.cluster.clocks.cluster_clock import EarliestClock
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.log_settings import TopicSettings
+from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.messaging.conditional.conditional_leader import ConditionalLeader
 from ottla.cluster.messaging.conditional.conditional_service import ConditionalPublishService
@@ -12,7 +13,6 @@ from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
 from ottla.cluster.messaging.consumers.hosted_queues import HostedQueues
-from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
 from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.consumers.pull_service import PullService

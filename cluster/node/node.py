@@ -13,6 +13,10 @@ from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
+from ottla.cluster.limits.address_quotas import AddressQuotas
+from ottla.cluster.limits.request_memory import RequestMemory
+from ottla.cluster.limits.send_budget import SendBudget
+from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.handlers.admin.service import BackupServices, GrpcAdmin, TransactionServices
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
@@ -28,8 +32,6 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import 
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory, choose_server
 from ottla.cluster.listeners.http.server import HttpListener
@@ -49,10 +51,8 @@ from ottla.cluster.node.platform import HostMember, HostPlatform, Platform
 from ottla.cluster.peers.incarnation import VERSION
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.standby_channels import keep_standby_channels
-from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.cgroup_limits import memory_share, read_shares
 from ottla.cluster.settings.data_directory import NodeFiles
 from ottla.cluster.settings.endpoints import (

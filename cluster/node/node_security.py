@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from ottla.cluster.counters import TlsCounters
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.listeners.connection_gate import ConnectionGate
+from ottla.cluster.limits.address_quotas import AddressQuotas
+from ottla.cluster.limits.connection_gate import ConnectionGate
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.access.first_admin import has_first_admin
 from ottla.cluster.node.access.security_removal import access_controls
-from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.settings.endpoints import PEER, Endpoint, listeners
 from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import NodeConfig, SettingsSources

@@ -8,6 +8,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
 from ottla.cluster.failover.metadata_follower import MetadataFollower
+from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import Authorizer
@@ -16,7 +17,6 @@ from ottla.cluster.security.authorization.requirements import INTERNAL_CHANGE, S
 from ottla.cluster.security.authorization.standard_authorizer import is_broker
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.request_splitting import merge_replies, split_request
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.common.callbacks import Callbacks

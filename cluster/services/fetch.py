@@ -31,6 +31,7 @@ from typing import NamedTuple
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import UnknownLeaderEpochError
+from ottla.cluster.limits.send_budget import SMALL_BYTES, Reservation
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
@@ -38,7 +39,6 @@ from ottla.cluster.replication.uploaded_end import require_known_gaps
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.changed_partitions import ChangedPartitions
 from ottla.cluster.services.remote_tier import DownloadPendingError, RemoteTier
-from ottla.cluster.services.send_budget import SMALL_BYTES, Reservation
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
 from ottla.object_store.store import ObjectStoreError

@@ -7,10 +7,10 @@ from functools import partial
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.limits.send_budget import Reservation
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.changed_partitions import ChangedPartitions
 from ottla.cluster.services.fetch import DISK_BYTES_MAX, FetchClient, Fetched, FetchPosition, FetchService, Isolation
-from ottla.cluster.services.send_budget import Reservation
 from ottla.cluster.shares.core.log_batches import LogBatches
 from ottla.cluster.shares.core.partition import Demand, InFlight, SharePartition
 from ottla.cluster.shares.core.sessions import SessionPartition, ShareSession

@@ -10,11 +10,11 @@ from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.share.groups import check_member_ids
+from ottla.cluster.limits.send_budget import Reservation
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchService
-from ottla.cluster.services.send_budget import Reservation
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.shares.acquisition import Acquired, Acquisition, FetchLimits
 from ottla.cluster.shares.core.acknowledgements import AcknowledgementBatch, checked_acknowledgements

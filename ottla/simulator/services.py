@@ -8,8 +8,8 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler

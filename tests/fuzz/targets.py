@@ -27,6 +27,8 @@ from ottla.cluster.groups.records.group_record import (
     encode_value,
 )
 from ottla.cluster.groups.records.share import SHARE_KINDS
+from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
@@ -36,8 +38,6 @@ from ottla.cluster.listeners.kafka.request import Client, api
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
-from ottla.cluster.services.quota_buckets import ClientQuotas
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.common.formats import UnknownFormatError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.api_keys import ApiKey

@@ -3,10 +3,10 @@
 from types import SimpleNamespace
 from typing import Any
 
+from ottla.cluster.limits.request_memory import RequestMemory
+from ottla.cluster.limits.stream_limiter import StreamLimiter, StreamSlot
 from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter, StreamSlot
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from tests.support.callers import ANYBODY

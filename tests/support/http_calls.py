@@ -5,6 +5,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from typing import ClassVar
 
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.health import LivePage
@@ -14,7 +15,6 @@ from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb

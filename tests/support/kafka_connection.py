@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.errors import UnknownTopicOrPartitionError
+from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
@@ -19,7 +20,6 @@ from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.image import MetadataImage

@@ -9,12 +9,12 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.prometheus import Family
 from ottla.kraft.driver import RaftDriver

@@ -7,7 +7,6 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.cluster.coordination.share_limit import ShareLimit
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer.reconciliation import JOINING, LEAVING
@@ -29,6 +28,7 @@ from ottla.cluster.groups.records.share import ShareGroupCurrentMemberAssignment
 from ottla.cluster.groups.settings import MEMBER_ID_PREFIX_MAX, MemberClient
 from ottla.cluster.groups.share.state import NEW_MEMBER, NO_GROUP, ShareGroupState, SharePartitions, changed_records
 from ottla.cluster.groups.step import GroupStep
+from ottla.cluster.limits.share_limit import ShareLimit
 from ottla.common.wording import counted
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.share_group_heartbeat import (

@@ -14,8 +14,10 @@ import grpc
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
+from ottla.cluster.limits.item_limits import Body
+from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.listeners.grpc.dispatcher import Capacity, Dispatcher
-from ottla.cluster.listeners.grpc.limits.item_limits import Body
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import METHODS, Method
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
@@ -25,8 +27,6 @@ from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, u
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.security.shared_limit import SharedLimit
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError

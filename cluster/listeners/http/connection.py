@@ -6,7 +6,8 @@ from http import HTTPStatus
 
 import h11
 
-from ottla.cluster.listeners.http.body_budget import BodyBudget
+from ottla.cluster.limits.body_budget import BodyBudget
+from ottla.cluster.limits.send_budget import Reservation, SendBudget, UnreadResponsesError
 from ottla.cluster.listeners.http.connect_errors import refused
 from ottla.cluster.listeners.http.peer import READ_BYTES, HttpPeer, HttpPeerError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
@@ -14,7 +15,6 @@ from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpR
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal, client_host
-from ottla.cluster.services.send_budget import Reservation, SendBudget, UnreadResponsesError
 from ottla.common.node_log import get_logger
 
 log = get_logger("http")

@@ -16,7 +16,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.limits.item_limits import Body
+from ottla.cluster.limits.item_limits import Body
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 SHOWN_CHARS_MAX = 60

@@ -11,7 +11,7 @@ import msgspec
 from google.protobuf import json_format
 from google.protobuf.message import DecodeError, Message
 
-from ottla.cluster.listeners.grpc.limits.item_limits import Body, TooManyItemsError, check_json, check_proto
+from ottla.cluster.limits.item_limits import Body, TooManyItemsError, check_json, check_proto
 from ottla.cluster.listeners.grpc.server import MAX_MESSAGE_BYTES
 from ottla.cluster.listeners.http.json_messages import read_json
 from ottla.kraft.metadata.errors import InvalidRequestError

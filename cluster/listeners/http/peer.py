@@ -7,13 +7,13 @@ from typing import Any, TypeVar
 
 import h11
 
-from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError
-from ottla.cluster.listeners.http.body_budget import BodyBudget
+from ottla.cluster.limits.body_budget import BodyBudget
+from ottla.cluster.limits.item_limits import TooManyItemsError
+from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.listeners.progress import PROGRESS_CHECK_S, PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.common.concurrency import wait_for_futures
 
 READ_BYTES = 16 << 10

@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING
 import grpc
 
 from ottla.cluster.client_traffic import ClientKey
+from ottla.cluster.limits.send_budget import Reservation
+from ottla.cluster.limits.shared_limit import SharedLimit
+from ottla.cluster.limits.stream_limiter import TooManyStreamsError
 from ottla.cluster.listeners.call_logins import login_of_call, stream_session
 from ottla.cluster.listeners.grpc.dispatcher import Capacity
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
-from ottla.cluster.listeners.grpc.limits.stream_limiter import TooManyStreamsError
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
@@ -30,8 +32,6 @@ from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
-from ottla.cluster.security.shared_limit import SharedLimit
-from ottla.cluster.services.send_budget import Reservation
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb

@@ -4,11 +4,11 @@ import asyncio
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from ottla.cluster.listeners.http.body_budget import BodyBudget
+from ottla.cluster.limits.body_budget import BodyBudget
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import ListeningPort
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.node_log import get_logger
 

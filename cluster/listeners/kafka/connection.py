@@ -13,8 +13,9 @@ from time import perf_counter_ns
 from typing import Any, ClassVar, Final, Literal, Protocol, cast
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.kafka.budget import ReceiveBudget
+from ottla.cluster.limits.receive_budget import ReceiveBudget
+from ottla.cluster.limits.round_limiter import RoundLimiter
+from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace, is_librdkafka
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, IdlePollWait
 from ottla.cluster.listeners.kafka.lost_cluster import closes_after_metadata, closes_at_find_coordinator
@@ -26,7 +27,6 @@ from ottla.cluster.listeners.progress import PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal, client_host
 from ottla.cluster.services.failed_batches import new_connection_id
-from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.node_log import get_logger
 from ottla.records.buffer import Buffer

@@ -10,12 +10,12 @@ from time import perf_counter_ns
 from typing import NamedTuple, Protocol
 
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
+from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSession, FetchSessions
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.wire.fetch import FLEXIBLE

@@ -7,8 +7,9 @@ from typing import Any, NamedTuple
 
 from ottla.cluster.clocks.loop_clock import LoopClock
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.kafka.budget import ReceiveBudget
+from ottla.cluster.limits.receive_budget import ReceiveBudget
+from ottla.cluster.limits.round_limiter import RoundLimiter
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.certified_connection import CertifiedConnection
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace
@@ -19,7 +20,6 @@ from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.listeners.progress import PROGRESS_CHECK_S
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.memory_shares import MemoryShares
 from ottla.cluster.settings.node_config import NodeConfig

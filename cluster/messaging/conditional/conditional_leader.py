@@ -36,6 +36,7 @@ from typing import TypeVar
 import msgspec
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.limits.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
 from ottla.cluster.messaging.conditional.grown_topics import require_original_partitions
 from ottla.cluster.messaging.conditional.key_scan import (
     Conflict,
@@ -60,7 +61,6 @@ from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
-from ottla.cluster.services.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE

@@ -8,11 +8,11 @@ from typing import NamedTuple
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
-from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.publishing.publish_service import PublishService

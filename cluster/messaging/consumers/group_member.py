@@ -7,8 +7,8 @@ from contextlib import nullcontext, suppress
 from typing import Protocol
 
 from ottla.cluster.groups.settings import MemberClient
+from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient, MemberRef
-from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.member_protocol import (
     JOINING,
     GroupSubscription,

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from weakref import WeakValueDictionary
 
-from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
+from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX

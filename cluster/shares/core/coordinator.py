@@ -13,9 +13,9 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.cluster.coordination.share_limit import ShareLimit
 from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.limits.share_limit import ShareLimit
 from ottla.cluster.shares.core.errors import FencedStateEpochError, TooManySharePartitionsError
 from ottla.cluster.shares.core.records import SharePartitionKey, ShareSnapshot, ShareStateRecord, decode_record
 from ottla.kraft.metadata.config_engine import INT32_MAX

@@ -12,8 +12,8 @@ import pytest
 
 from ottla.cluster.console.site import api, operations
 from ottla.cluster.console.site.visitor import ConsoleVisitor
+from ottla.cluster.limits.body_budget import BodyBudget
 from ottla.cluster.listeners.http import connection, peer, server
-from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.node_config import NodeConfig
 from tests.cluster.console.served_site import ALLOWED_ORIGIN, served_site

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
+from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     MAX_KEEPALIVES_PER_STEP,
     READ_ONLY_JOIN_S,

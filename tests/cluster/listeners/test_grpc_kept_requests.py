@@ -11,11 +11,11 @@ import pytest
 from google.protobuf.message import Message
 
 from ottla.cluster.counters import TrafficCounters
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.grpc.handlers.log import stream_fetch
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.security.authorization.authorizer import AllowAll
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.simulator.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb

@@ -15,8 +15,8 @@ from google.rpc.status_pb2 import Status
 
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.loop_delay import LoopDelay
+from ottla.cluster.limits import call_queue
 from ottla.cluster.listeners.grpc.caller import set_caller
-from ottla.cluster.listeners.grpc.limits import call_queue
 from ottla.cluster.listeners.grpc.limits.admission import TimedQueue
 from ottla.cluster.listeners.grpc.server import burst_server
 from ottla.cluster.listeners.grpc.table import Queue, queue_of

@@ -12,8 +12,8 @@ import grpc
 import grpc.aio
 import pytest
 
+from ottla.cluster.limits.request_bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
 from ottla.cluster.listeners.grpc.calls import Stream
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
 from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory
 from ottla.cluster.listeners.grpc.table import LARGE, METHODS, SMALL, STANDARD_REQUEST_BYTES_MAX
 from ottla.cluster.listeners.http.connect import ConnectCalls

@@ -10,8 +10,8 @@ import grpc
 import pytest
 from google.protobuf.message import Message
 
+from ottla.cluster.limits.body_budget import BodyBudget
 from ottla.cluster.listeners.http import connect, peer, server
-from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.connect_errors import HTTP_STATUS
 from ottla.cluster.listeners.http.message_formats import JSON_BYTES_MAX

@@ -11,9 +11,9 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.grpc.limits import item_limits
-from ottla.cluster.listeners.grpc.limits.decoding import decode_request
-from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError, check_json, check_proto
+from ottla.cluster.limits import item_limits
+from ottla.cluster.limits.item_limits import TooManyItemsError, check_json, check_proto
+from ottla.cluster.limits.request_decoding import decode_request
 from ottla.cluster.listeners.http.message_formats import FORMS
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError

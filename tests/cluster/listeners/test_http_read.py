@@ -7,6 +7,7 @@ from typing import Any, cast
 
 import pytest
 
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.grpc.handlers.messaging.read import WriteResponse
 from ottla.cluster.listeners.http import connect, read_events
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
@@ -18,7 +19,6 @@ from ottla.cluster.listeners.http.read_events import END_EVENT, HttpRead
 from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError

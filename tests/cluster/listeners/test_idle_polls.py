@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 
 from ottla.cluster.errors import UnknownTopicOrPartitionError
-from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
+from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.replication.partition import Partition
 from ottla.errors import ErrorCode

@@ -7,14 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from ottla.cluster.listeners.grpc.limits.throttling import CallThrottle
+from ottla.cluster.limits.call_throttle import CallThrottle
+from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.limits.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, SendBudget
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.services.quota_buckets import ClientQuotas
-from ottla.cluster.services.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, SendBudget
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache

@@ -11,6 +11,8 @@ import pytest
 from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop import yield_budget
+from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
@@ -23,9 +25,7 @@ from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, KafkaApi, serve
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.fetch import Fetched, FetchPosition
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache

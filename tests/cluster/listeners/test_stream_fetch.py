@@ -10,7 +10,9 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
+from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
+from ottla.cluster.limits.send_budget import SendBudget
+from ottla.cluster.limits.stream_limiter import STREAM_BYTES, StreamLimiter
 from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
@@ -21,10 +23,8 @@ from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import (
     ClientStream,
     serve,
 )
-from ottla.cluster.listeners.grpc.limits.stream_limiter import STREAM_BYTES, StreamLimiter
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.simulator.loop import simulate

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import h11
 import pytest
 
-from ottla.cluster.listeners.http.body_budget import FREE_BYTES, BodyBudget
+from ottla.cluster.limits.body_budget import FREE_BYTES, BodyBudget
 from ottla.cluster.listeners.http.peer import HttpPeer, HttpPeerError
 from ottla.cluster.listeners.kafka import connection as kafka_connection
 from ottla.cluster.listeners.kafka import server

@@ -8,12 +8,12 @@ import pytest
 import uvloop
 from google.protobuf.message import Message
 
+from ottla.cluster.limits import send_budget
+from ottla.cluster.limits.send_budget import Recipient, SendBudget
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.kafka import server
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services import send_budget
-from ottla.cluster.services.send_budget import Recipient, SendBudget
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.fetch_service import leading
 from tests.support.http_calls import HELLO, Client, Publisher, code, serve_with

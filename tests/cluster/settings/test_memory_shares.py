@@ -7,11 +7,11 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from ottla.cluster.limits.call_queue import MAX_RESERVED_BYTES, SPARE_FRACTION
+from ottla.cluster.limits.shared_limit import RESERVE_DIVISOR
 from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
-from ottla.cluster.listeners.grpc.limits.call_queue import MAX_RESERVED_BYTES, SPARE_FRACTION
 from ottla.cluster.listeners.grpc.server import MAX_MESSAGE_BYTES
 from ottla.cluster.listeners.kafka.server import KafkaLimits
-from ottla.cluster.security.shared_limit import RESERVE_DIVISOR
 from ottla.cluster.settings.endpoints import parse_endpoints
 from ottla.cluster.settings.memory_shares import MIB, QUEUES_PER_LISTENER, MemoryShares, divide_memory
 from ottla.cluster.settings.node_config import NodeConfig

@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 
 from ottla.client.cluster_view import DEFAULT_BOOTSTRAP, ClusterView
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, check_entries
+from ottla.cluster.limits.request_bounds import ENTRIES_MAX, check_entries
 from ottla.v1 import admin_pb2 as pb
 
 

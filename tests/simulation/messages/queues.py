@@ -7,11 +7,11 @@ from typing import Any
 from unittest.mock import Mock
 
 from ottla.cluster.counters import RequestDurations, TrafficCounters
+from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
-from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.simulator.cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from ottla.cluster.listeners.grpc.limits.stream_limiter import STREAM_BYTES, StreamLimiter
+from ottla.cluster.limits.stream_limiter import STREAM_BYTES, StreamLimiter
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
 from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb

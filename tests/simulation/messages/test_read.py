@@ -9,6 +9,7 @@ import pytest
 
 from ottla.client.admin import Admin
 from ottla.cluster.counters import TrafficCounters
+from ottla.cluster.limits.send_budget import SendBudget, UnreadResponsesError
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.messaging.consumers import batch_unpacker
 from ottla.cluster.messaging.consumers.log_continuity import Continuation
@@ -18,7 +19,6 @@ from ottla.cluster.messaging.reading.cursor import parse_cursor
 from ottla.cluster.security.audit.events import AuditEvent
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
-from ottla.cluster.services.send_budget import SendBudget, UnreadResponsesError
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.records.compression import Compression

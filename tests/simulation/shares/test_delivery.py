@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from ottla.cluster.services.quota_buckets import BURST_S
+from ottla.cluster.limits.quota_buckets import BURST_S
 from ottla.cluster.shares.coordinators import CLEANUP_S
 from ottla.cluster.shares.core import sessions
 from ottla.cluster.shares.leader import IDLE_MS

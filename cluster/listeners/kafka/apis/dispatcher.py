@@ -5,6 +5,7 @@ from functools import partial
 
 from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.event_loop.yield_budget import clear_in_pieces
+from ottla.cluster.limits.quota_buckets import throttle_ms
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.groups import KafkaGroups
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
@@ -20,7 +21,6 @@ from ottla.cluster.listeners.kafka.request import (
     read,
     serve,
 )
-from ottla.cluster.services.quota_buckets import throttle_ms
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE
 from ottla.kraft.metadata_cache import Metadata

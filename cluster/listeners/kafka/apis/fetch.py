@@ -8,6 +8,8 @@ from uuid import UUID
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.yield_budget import YieldBudget, clear_in_pieces, collect_in_pieces, map_in_pieces
+from ottla.cluster.limits.quota_buckets import ClientQuotas, throttle_ms
+from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.fetch_sessions import (
     FINAL_EPOCH,
@@ -25,8 +27,6 @@ from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import isolation_of
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
-from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
-from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE

@@ -6,6 +6,7 @@ from typing import Any
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.limits.quota_buckets import ClientQuotas, throttle_ms
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.request import Client, ResponseSlot
 from ottla.cluster.listeners.kafka.transaction_versions import ADDS_PARTITIONS_FROM, known_code
@@ -19,7 +20,6 @@ from ottla.cluster.services.produce import (
     merge_rejected,
 )
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
 from ottla.cluster.transactions.service import TransactionService
 from ottla.common.clock import real_time
 from ottla.common.node_log import get_logger

@@ -8,11 +8,11 @@ from uuid import UUID
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.yield_budget import collect_in_pieces
+from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.idle_polls import MAX_WAIT_S
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.services.quota_buckets import ClientQuotas
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.shares.acquisition import FetchLimits
 from ottla.cluster.shares.core.acknowledgements import AcknowledgementBatch
 from ottla.cluster.shares.core.errors import InvalidShareRequestError, ShareSessionLimitReachedError

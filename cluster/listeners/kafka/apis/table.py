@@ -8,6 +8,8 @@ from ottla.cluster.counters import RequestDurations
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
+from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.apis.acls import KafkaAcls
 from ottla.cluster.listeners.kafka.apis.client_quotas import KafkaQuotas
 from ottla.cluster.listeners.kafka.apis.cluster_info import KafkaClusterInfo
@@ -46,9 +48,7 @@ from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
-from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig

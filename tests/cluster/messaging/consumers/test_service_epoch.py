@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
+from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
-from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.simulator.loop import simulate

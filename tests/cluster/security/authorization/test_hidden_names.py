@@ -3,11 +3,11 @@
 import pytest
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.table import dispatcher
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.node.node import kafka_services
-from ottla.cluster.services.send_budget import SendBudget
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import Operation
 from ottla.simulator.loop import simulate

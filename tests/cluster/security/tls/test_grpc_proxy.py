@@ -19,6 +19,7 @@ import pytest
 from grpc.experimental.session_cache import ssl_session_cache_lru
 
 from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.cluster.limits import read_budget
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory
@@ -26,7 +27,6 @@ from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers import grpc_proxy
 from ottla.cluster.peers.grpc_proxy import GrpcProxy
 from ottla.cluster.peers.ports import ListenerError
-from ottla.cluster.security.authentication import read_budget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic

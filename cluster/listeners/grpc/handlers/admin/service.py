@@ -9,11 +9,11 @@ from uuid import UUID
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.log_settings import grows_without_limit
+from ottla.cluster.limits.request_bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
 from ottla.cluster.listeners.grpc.handlers.admin import access, configs
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply

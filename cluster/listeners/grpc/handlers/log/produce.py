@@ -7,11 +7,11 @@ from time import perf_counter_ns
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.yield_budget import map_in_pieces
+from ottla.cluster.limits.request_bounds import check_entries
+from ottla.cluster.limits.request_memory import RequestMemory, StreamMemory
 from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers import packing
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.limits.bounds import check_entries
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory, StreamMemory
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION, new_connection_id
 from ottla.cluster.services.produce import (

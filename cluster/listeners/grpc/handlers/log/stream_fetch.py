@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from ottla.cluster.limits.request_bounds import check_entries
+from ottla.cluster.limits.stream_limiter import TooManyStreamsError
 from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.log.fetch import (
     DEFAULT_MESSAGE_BYTES,
@@ -15,8 +17,6 @@ from ottla.cluster.listeners.grpc.handlers.log.fetch import (
     isolation_of,
 )
 from ottla.cluster.listeners.grpc.handlers.plain_records import RecordExceedsFetchLimitError
-from ottla.cluster.listeners.grpc.limits.bounds import check_entries
-from ottla.cluster.listeners.grpc.limits.stream_limiter import TooManyStreamsError
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FROM_LEADER, FetchClient
 from ottla.cluster.services.subscriptions import FetchSubscriptions

@@ -5,17 +5,18 @@ from contextlib import suppress
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.grpc.calls import Stream
-from ottla.cluster.listeners.grpc.handlers.messaging.processing_limit import (
+from ottla.cluster.limits.processing_limit import (
     MAX_PROCESSING_MS_MAX,
     MAX_PROCESSING_MS_MIN,
     ProcessingLimit,
     ProcessingTimeoutError,
 )
+from ottla.cluster.limits.request_bounds import check_entries
+from ottla.cluster.limits.round_limiter import RoundLimiter
+from ottla.cluster.limits.send_budget import Reservation, SendBudget
+from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
 from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_group, check_topics, checked_nack
-from ottla.cluster.listeners.grpc.limits.bounds import check_entries
 from ottla.cluster.messaging.consumers import adaptive_window
 from ottla.cluster.messaging.consumers.adaptive_window import AdaptiveWindow
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
@@ -28,7 +29,6 @@ from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_re
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError

@@ -10,9 +10,9 @@ from google.protobuf.message import Message
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.failover.broker_lease import LOST_CLUSTER_S, BrokerLease
+from ottla.cluster.limits.request_bounds import ENTRIES_MAX, check_entries
+from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.handlers import packing
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, check_entries
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
 from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
 from ottla.cluster.messaging.delays.due_time import DueTime
 from ottla.cluster.messaging.delays.records import DelayTarget

@@ -9,6 +9,7 @@ from uuid import uuid4
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.limits.request_bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
     PartitionPublish,
     PublishPacker,
@@ -18,7 +19,6 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
     max_wait_of,
     publish_response,
 )
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest
 from ottla.cluster.security.caller import Caller

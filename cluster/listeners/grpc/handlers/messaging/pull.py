@@ -4,17 +4,17 @@ import math
 from itertools import accumulate
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.event_loop.round_limiter import RoundLimiter
+from ottla.cluster.limits.round_limiter import RoundLimiter
+from ottla.cluster.limits.shared_limit import SharedLimit
+from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
 from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_group, check_topics, checked_nack
-from ottla.cluster.listeners.grpc.limits.stream_limiter import StreamLimiter
 from ottla.cluster.messaging.consumers.consumer_options import checked_priorities
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.pull_service import Acknowledge, PullService, Receive, ReturnRecords
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.security.shared_limit import SharedLimit
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb

@@ -6,8 +6,11 @@ from collections.abc import Awaitable, Callable
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
+from ottla.cluster.limits.call_throttle import PAUSE_MAX_S, CallThrottle
+from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.limits.round_limiter import RoundLimiter
+from ottla.cluster.limits.send_budget import Reservation, UnreadResponsesError
 from ottla.cluster.listeners.grpc.handlers import plain_records
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     DEFAULT_RESPONSE_BYTES,
@@ -18,7 +21,6 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     MAX_KEEPALIVES_PER_STEP,
     RESPONSE_BYTES_MAX,
 )
-from ottla.cluster.listeners.grpc.limits.throttling import PAUSE_MAX_S, CallThrottle
 from ottla.cluster.messaging.consumers.batch_read import READ_BYTES
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.record_too_large import exceeds_response
@@ -32,8 +34,6 @@ from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery
-from ottla.cluster.services.quota_buckets import ClientQuotas
-from ottla.cluster.services.send_budget import Reservation, UnreadResponsesError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.records.placeholders import placeholder_reason

@@ -9,9 +9,9 @@ from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from time import perf_counter_ns
 
+from ottla.cluster.limits.request_memory import StreamMemory
 from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, PartitionPublish
-from ottla.cluster.listeners.grpc.limits.request_memory import StreamMemory
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import Caller
 from ottla.errors import OttlaError

@@ -1,6 +1,6 @@
 """Limits the memory for the bodies of all HTTP requests together."""
 
-from ottla.cluster.security.shared_limit import SharedLimit
+from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.settings.memory_shares import MAX_HTTP_BODIES_BYTES
 
 FREE_BYTES = 16 << 10

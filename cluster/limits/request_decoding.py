@@ -7,7 +7,7 @@ import asyncio
 
 from google.protobuf.message import DecodeError, Message
 
-from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError, check_proto_in_steps
+from ottla.cluster.limits.item_limits import TooManyItemsError, check_proto_in_steps
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 CHECKED_BYTES = 256 << 10

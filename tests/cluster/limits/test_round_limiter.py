@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
+from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.simulator.loop import simulate
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.listeners.grpc.limits.request_memory import (
+from ottla.cluster.limits.request_memory import (
     FREE_BYTES,
     STREAM_BYTES,
     RequestMemory,

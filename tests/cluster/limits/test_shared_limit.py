@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.security.shared_limit import RESERVE_DIVISOR, SharedLimit
+from ottla.cluster.limits.shared_limit import RESERVE_DIVISOR, SharedLimit
 
 
 def take_all(limit: SharedLimit, principal: str) -> int:

@@ -5,11 +5,7 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.listeners.grpc.handlers.messaging.processing_limit import (
-    STEPS_MIN,
-    ProcessingLimit,
-    ProcessingTimeoutError,
-)
+from ottla.cluster.limits.processing_limit import STEPS_MIN, ProcessingLimit, ProcessingTimeoutError
 
 
 class ManualTimers:

@@ -2,8 +2,8 @@
 
 from collections import OrderedDict
 
+from ottla.cluster.limits.quota_buckets import BUCKETS_MAX, TokenBucket
 from ottla.cluster.security.authentication.failure_budget import limited_address
-from ottla.cluster.services.quota_buckets import BUCKETS_MAX, TokenBucket
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.client_quotas import CONNECTION_CREATION_RATE, IP, canonical_address, entity
 from ottla.kraft.metadata_cache import Metadata

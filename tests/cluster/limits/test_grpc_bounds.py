@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
+from ottla.cluster.limits.request_bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.listeners.grpc.table import METHODS

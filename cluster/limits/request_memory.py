@@ -5,7 +5,7 @@ A large request takes several times its size in memory: as a message, as a batch
 
 import asyncio
 
-from ottla.cluster.security.shared_limit import SharedLimit
+from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.settings.memory_shares import MAX_GRPC_REQUESTS_BYTES
 from ottla.errors import ErrorCode, OttlaError
 

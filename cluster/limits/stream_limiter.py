@@ -8,7 +8,7 @@ import asyncio
 from functools import partial
 from typing import Self
 
-from ottla.cluster.security.shared_limit import SharedLimit
+from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.settings.memory_shares import MAX_STREAMS_BYTES
 from ottla.errors import ErrorCode, OttlaError
 

@@ -7,8 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
-from ottla.cluster.listeners.grpc.limits.call_queue import (
+from ottla.cluster.limits.call_queue import (
     MAX_RESERVED_BYTES,
     READING_S,
     RUNNING_S,
@@ -17,6 +16,7 @@ from ottla.cluster.listeners.grpc.limits.call_queue import (
     Decisions,
     RefusalReason,
 )
+from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
 from ottla.cluster.settings.memory_shares import divide_memory
 
 Call = tuple[str, int]

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.kafka.budget import ReceiveBudget
+from ottla.cluster.limits.receive_budget import ReceiveBudget
 
 PRINCIPALS = ("eve", "anna", "ben", "carl")
 

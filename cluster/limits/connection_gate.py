@@ -4,12 +4,12 @@ import asyncio
 import logging
 from typing import cast
 
+from ottla.cluster.limits.address_quotas import AddressQuotas
+from ottla.cluster.limits.quota_buckets import TokenBucket
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import client_host
-from ottla.cluster.services.address_quotas import AddressQuotas
-from ottla.cluster.services.quota_buckets import TokenBucket
 from ottla.common.node_log import get_logger
 
 log = get_logger("security")

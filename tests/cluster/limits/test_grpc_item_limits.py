@@ -8,9 +8,9 @@ from google.protobuf.message import Message
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.listeners.grpc.limits import item_limits
-from ottla.cluster.listeners.grpc.limits.bounds import ENTRIES_MAX
-from ottla.cluster.listeners.grpc.limits.item_limits import TooManyItemsError, check_proto
+from ottla.cluster.limits import item_limits
+from ottla.cluster.limits.item_limits import TooManyItemsError, check_proto
+from ottla.cluster.limits.request_bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.v1 import admin_pb2, log_pb2
 from ottla.v1 import messaging_pb2 as pb

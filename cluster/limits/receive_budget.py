@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from ottla.cluster.security.shared_limit import SharedLimit
+from ottla.cluster.limits.shared_limit import SharedLimit
 
 FAVOURED_MAX = 2
 """A client can stay favoured by sending slowly. The second place is then left to the other principals."""

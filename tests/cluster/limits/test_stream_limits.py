@@ -9,10 +9,10 @@ import grpc
 import grpc.aio
 import pytest
 
+from ottla.cluster.limits.request_memory import RequestMemory
+from ottla.cluster.limits.stream_limiter import STREAM_BYTES, UNREAD_BYTES_MIN, StreamLimiter
 from ottla.cluster.listeners.grpc.calls import FIRST_MESSAGE_S, Stream
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.limits.request_memory import RequestMemory
-from ottla.cluster.listeners.grpc.limits.stream_limiter import STREAM_BYTES, UNREAD_BYTES_MIN, StreamLimiter
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import Caller

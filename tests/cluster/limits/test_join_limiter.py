@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.messaging.consumers.join_limiter import MAX_CONCURRENT_JOINS, MAX_HOLD_S, JoinLimiter
+from ottla.cluster.limits.join_limiter import MAX_CONCURRENT_JOINS, MAX_HOLD_S, JoinLimiter
 from ottla.simulator.loop import simulate
 
 

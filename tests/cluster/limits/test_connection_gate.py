@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.listeners import connection_gate
-from ottla.cluster.listeners.connection_gate import ConnectionGate
+from ottla.cluster.limits import connection_gate
+from ottla.cluster.limits.address_quotas import AddressQuotas
+from ottla.cluster.limits.connection_gate import ConnectionGate
+from ottla.cluster.limits.quota_buckets import BURST_S, ClientQuotas
 from ottla.cluster.listeners.http.router import HttpResponse
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.node_security import NodeSecurity
-from ottla.cluster.services.address_quotas import AddressQuotas
-from ottla.cluster.services.quota_buckets import BURST_S, ClientQuotas
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import load
 from ottla.kraft.metadata.client_quotas import CONNECTION_CREATION_RATE, IP, PRODUCER_BYTE_RATE, USER, entity

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from ottla.cluster.security.authentication.read_budget import (
+from ottla.cluster.limits.read_budget import (
     BURST_BYTES,
     FIRST_BYTES,
     FIRST_BYTES_PER_S,

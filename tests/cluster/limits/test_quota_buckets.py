@@ -2,8 +2,8 @@
 
 import pytest
 
-from ottla.cluster.services import quota_buckets as module
-from ottla.cluster.services.quota_buckets import BURST_S, ClientQuotas, throttle_ms
+from ottla.cluster.limits import quota_buckets as module
+from ottla.cluster.limits.quota_buckets import BURST_S, ClientQuotas, throttle_ms
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
 from tests.support.callers import ANYBODY

@@ -7,8 +7,8 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from ottla.cluster.limits.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE
 
 DELAY_MAX_S = 10.0

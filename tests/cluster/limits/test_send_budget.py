@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.services.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, TURN_S, SendBudget, UnreadResponsesError
+from ottla.cluster.limits.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, TURN_S, SendBudget, UnreadResponsesError
 
 LIMIT = 16 << 20
 
