@@ -23,9 +23,10 @@ from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.calls import Call, Stream
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.guards import CallHandler
+from ottla.cluster.listeners.grpc.limits.admission import Queue
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
-from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard, Queue
+from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import RequestAccess

@@ -16,7 +16,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessagin
 from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, QueueLimits, new_queues
 from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AnonymousLogins, SecureLogins, UnknownMethods
 from ottla.cluster.listeners.grpc.registration import health_handler, reflection_handler, rpc_handlers
-from ottla.cluster.listeners.grpc.table import LARGE, SERVICES
+from ottla.cluster.listeners.grpc.table import LARGE, SERVICES, queue_of
 from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
 from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer, pending_options
 from ottla.cluster.listeners.listener_security import ListenerSecurity
@@ -75,7 +75,7 @@ def burst_server(limits: QueueLimits, counters: GrpcQueueCounters, options: Opti
         ("grpc.http2.lookahead_bytes", limits.window_bytes),
         ("grpc.http2.max_frame_size", limits.window_bytes),
     ]
-    server = BurstServer([*options, *flow_control], new_queues(limits, counters), limits.max_pending_calls)
+    server = BurstServer([*options, *flow_control], new_queues(limits, counters), queue_of, limits.max_pending_calls)
     return cast("grpc.aio.Server", server)
 
 

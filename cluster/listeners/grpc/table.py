@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from ottla.cluster.listeners.grpc import guards
+from ottla.cluster.listeners.grpc.limits.admission import Queue
 from ottla.cluster.settings.memory_shares import LARGEST_REQUEST_BYTES
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
@@ -35,17 +36,6 @@ LARGE = LARGEST_REQUEST_BYTES
 """For records, and for lists of long strings. Enough for a batch with its envelope and for several partitions."""
 STANDARD_REQUEST_BYTES_MAX = 32 << 10
 """For gRPC's own services, reflection and health, whose requests contain only a name."""
-
-
-class Queue(enum.Enum):
-    """Where a call waits before its request is read."""
-
-    CONTROL = enum.auto()
-    RECORDS = enum.auto()
-    """A queue of its own, so that administration and acknowledgements pass these calls."""
-    LONG_POLL = enum.auto()
-    """The queue for records. The call leaves it once it is read, because it may then wait for records."""
-    NONE = enum.auto()
 
 
 class Limits(enum.Enum):

@@ -17,9 +17,9 @@ from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.loop_delay import LoopDelay
 from ottla.cluster.limits import call_queue
 from ottla.cluster.listeners.grpc.caller import set_caller
-from ottla.cluster.listeners.grpc.limits.admission import TimedQueue
+from ottla.cluster.listeners.grpc.limits.admission import Queue, TimedQueue
 from ottla.cluster.listeners.grpc.server import burst_server
-from ottla.cluster.listeners.grpc.table import Queue, queue_of
+from ottla.cluster.listeners.grpc.table import queue_of
 from ottla.cluster.listeners.grpc.transport import burst_server as transport
 from ottla.cluster.security.caller import Caller
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2

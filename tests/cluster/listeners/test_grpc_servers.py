@@ -198,7 +198,7 @@ def test_a_process_ends_although_its_servers_were_not_stopped() -> None:
         from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
         async def main():
             for starts in (True, False):
-                server = BurstServer([], {}, 1000)
+                server = BurstServer([], {}, lambda _method: None, 1000)
                 server.add_insecure_port("127.0.0.1:0")
                 if starts:
                     await server.start()

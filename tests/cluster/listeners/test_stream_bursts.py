@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from ottla.cluster.listeners.grpc.table import queue_of
 from ottla.cluster.listeners.grpc.transport import burst_server
 from ottla.cluster.listeners.grpc.transport.burst_server import BURST_EVENTS, BURST_S, BurstServer
 from ottla.simulator.loop import simulate
@@ -51,7 +52,7 @@ class Core:
         """Run a stream for each handler. Fails if a response stays in the buffer while other tasks run."""
 
         async def run() -> None:
-            self.server = BurstServer([], {}, 1000)
+            self.server = BurstServer([], {}, queue_of, 1000)
             self.server.state = burst_server._State.SERVING
             streams = asyncio.gather(*(handler(self._new_call()) for handler in handlers))
             while not streams.done():

@@ -4,6 +4,7 @@ A call joins its queue when it first reads. That is after its login, so the queu
 """
 
 import asyncio
+import enum
 import math
 from typing import NamedTuple, Protocol
 
@@ -15,7 +16,6 @@ from ottla.cluster.event_loop.coarse_timers import CoarseTimers, Due
 from ottla.cluster.event_loop.loop_delay import LoopDelay
 from ottla.cluster.limits.call_queue import MAX_RESERVED_BYTES, RUNNING_S, CallQueue, RefusalReason
 from ottla.cluster.listeners.grpc.errors import status_of
-from ottla.cluster.listeners.grpc.table import Queue
 from ottla.cluster.settings.memory_shares import QueueShares
 from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
 
@@ -29,6 +29,17 @@ MANY_CALLS, BUSY_DELAY_S = 100, 0.001
 MIN_WINDOW_BYTES, MAX_WINDOW_BYTES = 64 << 10, 4 << 20
 USUAL_CALLS = 40_000
 """The window grows only on nodes that have memory for more unread calls than these."""
+
+
+class Queue(enum.Enum):
+    """Where a call waits before its request is read."""
+
+    CONTROL = enum.auto()
+    RECORDS = enum.auto()
+    """A queue of its own, so that administration and acknowledgements pass these calls."""
+    LONG_POLL = enum.auto()
+    """The queue for records. The call leaves it once it is read, because it may then wait for records."""
+    NONE = enum.auto()
 
 
 class OverloadedError(OttlaError):

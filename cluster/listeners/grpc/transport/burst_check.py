@@ -6,6 +6,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
+from ottla.cluster.listeners.grpc.limits.admission import Queue
 from ottla.cluster.listeners.grpc.transport.burst_server import MAX_CALLS_IN_CORE, BurstServer
 from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.common.node_log import get_logger
@@ -41,7 +42,7 @@ async def can_serve_bursts() -> bool:
 
 async def _try_server() -> None:
     service = _CheckService()
-    server = BurstServer([("grpc.so_reuseport", 0)], {}, MAX_CALLS_IN_CORE)
+    server = BurstServer([("grpc.so_reuseport", 0)], {}, lambda _method: Queue.NONE, MAX_CALLS_IN_CORE)
     try:
         server.add_generic_rpc_handlers([service.generic_handler()])
         port = server.add_insecure_port("127.0.0.1:0")

@@ -42,8 +42,7 @@ from google.protobuf.message import DecodeError
 from grpc._cython import cygrpc  # type: ignore[attr-defined]  # noqa: TID251
 
 from ottla.cluster.listeners.grpc.caller import client_of
-from ottla.cluster.listeners.grpc.limits.admission import RefusalStatus, TimedQueue
-from ottla.cluster.listeners.grpc.table import METHODS, Queue, queue_of
+from ottla.cluster.listeners.grpc.limits.admission import Queue, RefusalStatus, TimedQueue
 from ottla.cluster.listeners.grpc.transport.method_handlers import (
     HandlerFunction,
     find_handler,
@@ -66,7 +65,7 @@ REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S = 1024, 10, 0.01
 """The lasting rate of refusals takes a tenth of the loop. The ticks of a busy loop are further apart."""
 WATCH_S = 0.5
 """A call with records learns at most this late that its caller has left. Most end sooner, and save an operation."""
-PUBLISH = METHODS["Publish"].path
+PUBLISH = "/ottla.v1.MessagingService/Publish"
 BURST_EVENTS, BURST_S = 128, 0.005
 """A burst ends after this many events or seconds. The handlers that it has woken run before the next one."""
 BURST_STREAMS = 32
@@ -166,7 +165,11 @@ class BurstServer:
     """Has the methods of `grpc.aio.Server` that a listener uses. Handlers must be coroutines or async generators."""
 
     def __init__(
-        self, options: Sequence[tuple[str, int]], queues: Mapping[Queue, TimedQueue], max_pending_calls: int
+        self,
+        options: Sequence[tuple[str, int]],
+        queues: Mapping[Queue, TimedQueue],
+        queue_of: Callable[[str], Queue],
+        max_pending_calls: int,
     ) -> None:
         """A call with a queue reads its request in its turn. `max_pending_calls` is as in `QueueLimits`."""
         in_core = max(1, min(max_pending_calls // 2, MAX_CALLS_IN_CORE))
@@ -179,6 +182,7 @@ class BurstServer:
         self.unwatched: dict[_Call, None] = {}
         self._watch_timer: asyncio.TimerHandle | None = None
         self._queues = queues
+        self._queue_of = queue_of
         self._unstarted: deque[_Call] = deque()
         """The calls without a queue. Thousands of streams arrive faster than they start, and must leave the core."""
         self._max_unstarted = max(1, max_pending_calls - 2 * in_core)
@@ -342,7 +346,7 @@ class BurstServer:
         if handler := find_handler(self._services, name):
             if len(self._methods) >= KNOWN_PATHS_MAX:
                 self._methods.clear()
-            kind = queue_of(name := name.rpartition("/")[2])
+            kind = self._queue_of(name := name.rpartition("/")[2])
             queue = self._queues.get(kind)
             self._methods[path] = _Method(name, handler, function_of(handler), queue, kind)
         return self._methods.get(path)
