@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import msgspec
 
-from ottla.cluster.listeners.grpc.caller import Context
+from ottla.cluster.grpc_server.caller import Context
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
 from ottla.cluster.security.authentication.login import Login

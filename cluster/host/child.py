@@ -21,7 +21,7 @@ from ottla.cluster.host.supervision import NodeFailure
 from ottla.cluster.listeners.http.router import HttpPage
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.process import exit_reason, report, run_configured_node
-from ottla.cluster.peers.ports import ListenerError
+from ottla.cluster.ports import ListenerError
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.settings.node_config import NODES_FOLDER, NodeConfig, SettingsSources
 from ottla.common.node_ids import host_node_ids

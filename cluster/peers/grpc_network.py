@@ -15,10 +15,10 @@ import grpc
 import grpc.aio
 
 from ottla.certificates.errors import CertificateError
+from ottla.cluster.grpc_server.grpc_departures import cancelled, until_caller_leaves
+from ottla.cluster.grpc_server.grpc_proxy import GrpcProxy
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.connecting import connect
-from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
-from ottla.cluster.peers.grpc_proxy import GrpcProxy
 from ottla.cluster.peers.host_names import Addresses, HostNames, grpc_target, port_of
 from ottla.cluster.peers.network import (
     FRAME_BYTES_MAX,
@@ -34,9 +34,9 @@ from ottla.cluster.peers.network import (
     TrafficClass,
     check_greeting,
 )
-from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.peers.tcp_streams import detect_unreachable_host
 from ottla.cluster.peers.tls_detection import listens_with_tls
+from ottla.cluster.ports import bind_grpc
 from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.common.concurrency import cancelled_by_us, run_uncancelled
 from ottla.common.http_proxy import NO_GRPC_PROXY

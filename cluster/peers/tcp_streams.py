@@ -29,7 +29,7 @@ from ottla.cluster.peers.network import (
     PeerService,
     check_greeting,
 )
-from ottla.cluster.peers.ports import ListeningPort
+from ottla.cluster.ports import ListeningPort
 from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.concurrency import wait_for_futures

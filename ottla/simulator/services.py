@@ -8,11 +8,11 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.grpc_server.method_handlers import find_handler
 from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
-from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.node import grpc_services
 from ottla.cluster.services.log_dirs import LogDirService

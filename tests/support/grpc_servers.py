@@ -10,7 +10,7 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.counters import GrpcQueueCounters
-from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
+from ottla.cluster.grpc_server.admission import QueueLimits
 from ottla.cluster.listeners.grpc.server import OPTIONS, ServerFactory, aio_server, burst_server
 from ottla.cluster.settings.memory_shares import divide_memory
 from tests.support.timeouts import LIMIT_S

@@ -10,8 +10,8 @@ from typing import Any
 
 import grpc
 
+from ottla.cluster.grpc_server.admission import STATUSES, OverloadedError
 from ottla.cluster.limits.call_queue import RefusalReason
-from ottla.cluster.listeners.grpc.limits.admission import STATUSES, OverloadedError
 from ottla.cluster.listeners.http.connect_errors import refused
 from ottla.kraft.metadata.errors import InvalidRequestError
 

@@ -18,8 +18,8 @@ from tests.versions.lock import ROOT, requirements
 
 TOOLS = ("pytest", "pytest-timeout", "hypothesis", "trustme")
 LISTENER_TESTS = (
-    "tests/cluster/listeners/test_grpc_servers.py",
-    "tests/cluster/listeners/test_grpc_overload.py",
+    "tests/cluster/grpc_server/test_grpc_servers.py",
+    "tests/cluster/grpc_server/test_grpc_overload.py",
     "tests/cluster/security/tls/test_grpc_proxy.py",
     "tests/integration/messaging/test_overload.py",
 )

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from ottla.cluster.client_traffic import ClientKey
 from ottla.cluster.console.history.client_streams import ClientStreams
 from ottla.cluster.counters import COUNTED_ITEMS_MAX, TrafficCounters
-from ottla.cluster.listeners.grpc.caller import Context
+from ottla.cluster.grpc_server.caller import Context
 from ottla.cluster.listeners.grpc.metrics import CallMetrics, topic_of
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError

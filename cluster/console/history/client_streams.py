@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 
-from ottla.cluster.listeners.grpc.caller import Context
+from ottla.cluster.grpc_server.caller import Context
 from ottla.cluster.security.caller import Caller
 
 SOFTWARE_MAX = 100

@@ -8,11 +8,11 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
+from ottla.cluster.grpc_server.caller import Context
 from ottla.cluster.limits.call_throttle import CallThrottle
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.limits.request_decoding import decode_request
 from ottla.cluster.limits.stream_limiter import StreamSlot
-from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, NOBODY, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import Method
 from ottla.cluster.security.caller import Caller

@@ -14,20 +14,20 @@ from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
+from ottla.cluster.grpc_server.admission import Queue
+from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_server.errors import abort
+from ottla.cluster.grpc_server.grpc_departures import until_caller_leaves
 from ottla.cluster.limits.call_throttle import DELAY_MAX_S, CallThrottle
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.limits.request_bounds import check_entries, check_nested_limits
 from ottla.cluster.limits.request_decoding import decode_request
 from ottla.cluster.limits.stream_limiter import StreamLimiter
-from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.calls import Call, Stream
-from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.guards import CallHandler
-from ottla.cluster.listeners.grpc.limits.admission import Queue
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard
-from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import RequestAccess
 from ottla.cluster.security.caller import Caller

@@ -9,10 +9,10 @@ from typing import Any, Protocol
 import grpc
 from grpc_health.v1 import health, health_pb2
 
+from ottla.cluster.grpc_server.caller import Context, host_of, set_caller
+from ottla.cluster.grpc_server.grpc_proxy import GrpcProxy
 from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call, stream_session
-from ottla.cluster.listeners.grpc.caller import Context, host_of, set_caller
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.grpc_proxy import GrpcProxy
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.caller import ANONYMOUS, Caller

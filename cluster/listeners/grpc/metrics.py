@@ -8,7 +8,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
-from ottla.cluster.listeners.grpc.caller import Context
+from ottla.cluster.grpc_server.caller import Context
 from ottla.cluster.security.caller import Caller
 from ottla.errors import OttlaError
 

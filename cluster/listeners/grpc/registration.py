@@ -18,14 +18,14 @@ from google.protobuf.message_factory import GetMessageClass
 from grpc_health.v1 import health, health_pb2
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
+from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_server.errors import abort
+from ottla.cluster.grpc_server.method_handlers import HandlerFunction, run_handler
 from ottla.cluster.limits.request_decoding import decode_request
 from ottla.cluster.limits.stream_limiter import StreamLimiter
-from ottla.cluster.listeners.grpc.caller import Context
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.listeners.grpc.table import METHODS, STANDARD_REQUEST_BYTES_MAX
-from ottla.cluster.listeners.grpc.transport.method_handlers import HandlerFunction, run_handler
 from ottla.errors import OttlaError
 
 

@@ -8,20 +8,20 @@ import grpc.aio
 from grpc_health.v1 import health, health_pb2
 
 from ottla.cluster.counters import GrpcQueueCounters
+from ottla.cluster.grpc_server.admission import MAX_WINDOW_BYTES, QueueLimits, new_queues
+from ottla.cluster.grpc_server.burst_check import can_serve_bursts
+from ottla.cluster.grpc_server.burst_server import BurstServer, pending_options
+from ottla.cluster.grpc_server.grpc_proxy import UNRESPONSIVE_CLIENT_MS, GrpcProxy
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.handlers.admin.service import GrpcAdmin
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
-from ottla.cluster.listeners.grpc.limits.admission import MAX_WINDOW_BYTES, QueueLimits, new_queues
 from ottla.cluster.listeners.grpc.logins import AnonymousHealth, AnonymousLogins, SecureLogins, UnknownMethods
 from ottla.cluster.listeners.grpc.registration import health_handler, reflection_handler, rpc_handlers
 from ottla.cluster.listeners.grpc.table import LARGE, SERVICES, queue_of
-from ottla.cluster.listeners.grpc.transport.burst_check import can_serve_bursts
-from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer, pending_options
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.grpc_proxy import UNRESPONSIVE_CLIENT_MS, GrpcProxy
-from ottla.cluster.peers.ports import bind_grpc
+from ottla.cluster.ports import bind_grpc
 from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig

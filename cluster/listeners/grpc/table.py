@@ -13,8 +13,8 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from ottla.cluster.grpc_server.admission import Queue
 from ottla.cluster.listeners.grpc import guards
-from ottla.cluster.listeners.grpc.limits.admission import Queue
 from ottla.cluster.settings.memory_shares import LARGEST_REQUEST_BYTES
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2

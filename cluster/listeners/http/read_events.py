@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import grpc
 
 from ottla.cluster.client_traffic import ClientKey
+from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.limits.send_budget import Reservation
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.limits.stream_limiter import TooManyStreamsError
@@ -21,7 +22,6 @@ from ottla.cluster.listeners.grpc.dispatcher import Capacity
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import METHODS
-from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.cluster.listeners.http.connect import CALLS_MAX, encode_message, http_client
 from ottla.cluster.listeners.http.connect_errors import STREAMS_NEED_GRPC, failure, refused
 from ottla.cluster.listeners.http.errors import BusyError

@@ -8,7 +8,7 @@ from ottla.cluster.limits.body_budget import BodyBudget
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers.ports import ListeningPort
+from ottla.cluster.ports import ListeningPort
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.node_log import get_logger
 

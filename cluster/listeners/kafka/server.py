@@ -18,7 +18,7 @@ from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslConnection
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.listeners.progress import PROGRESS_CHECK_S
-from ottla.cluster.peers.ports import ListeningPort
+from ottla.cluster.ports import ListeningPort
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.memory_shares import MemoryShares

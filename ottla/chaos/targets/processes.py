@@ -26,7 +26,7 @@ from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
 from ottla.chaos.targets.ports import ACTIONS, TargetAdmin, TargetType
 from ottla.client.kafka.client import KafkaSockets
-from ottla.cluster.peers.ports import CANNOT_LISTEN
+from ottla.cluster.ports import CANNOT_LISTEN
 from ottla.common.child_process import ChildProcess
 from ottla.common.concurrency import run_uncancelled, run_until_first_ends, wait_for_futures
 from ottla.common.wording import counted

@@ -12,7 +12,7 @@ from ottla.cli.terminal import echo
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, json
 from ottla.cluster.listeners.http.server import HttpListener
-from ottla.cluster.peers.ports import ListenerError
+from ottla.cluster.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.prometheus import PLAIN
 

@@ -17,7 +17,7 @@ from ottla.cluster.console.site.open_access import AnonymousAccess
 from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.console.site.paths import API
 from ottla.cluster.console.site.visitor import SiteParts
-from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
+from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.listeners.http.health import LivePage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.origins import AllowedOrigins

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ottla.cluster.grpc_server.admission import QueueLimits
 from ottla.cluster.limits.call_queue import (
     MAX_RESERVED_BYTES,
     READING_S,
@@ -16,7 +17,6 @@ from ottla.cluster.limits.call_queue import (
     Decisions,
     RefusalReason,
 )
-from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
 from ottla.cluster.settings.memory_shares import divide_memory
 
 Call = tuple[str, int]

@@ -12,11 +12,11 @@ import grpc.aio
 import pytest
 from google.protobuf.message import Message
 
+from ottla.cluster.grpc_server.method_handlers import find_handler, function_of
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.listeners.grpc.table import METHODS
-from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler, function_of
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import admin_pb2, groups_pb2
 from ottla.v1 import log_pb2 as pb

@@ -7,9 +7,9 @@ import grpc.aio
 import pytest
 import structlog
 
-from ottla.cluster.listeners.grpc.caller import host_of
+from ottla.cluster.grpc_server.caller import host_of
 from ottla.cluster.node.node_security import NodeSecurity
-from ottla.cluster.peers.ports import ListeningPort, bind_grpc
+from ottla.cluster.ports import ListeningPort, bind_grpc
 from ottla.cluster.security.tls.tls_transport import client_host
 from ottla.cluster.settings.endpoints import Endpoint, advertised, parse_endpoints
 from ottla.cluster.settings.node_config import load

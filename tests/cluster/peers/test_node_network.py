@@ -25,10 +25,10 @@ from ottla.cluster.peers.network import (
     TrafficClass,
 )
 from ottla.cluster.peers.node_network import NodeNetwork
-from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.rpc import RELAY, RpcMethod
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
+from ottla.cluster.ports import ListenerError
 from ottla.cluster.settings.memory_shares import divide_memory
 from ottla.cluster.transactions.service import VERIFY
 from ottla.local.ports import free_base_port

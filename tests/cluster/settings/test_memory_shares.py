@@ -7,9 +7,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from ottla.cluster.grpc_server.admission import QueueLimits
 from ottla.cluster.limits.call_queue import MAX_RESERVED_BYTES, SPARE_FRACTION
 from ottla.cluster.limits.shared_limit import RESERVE_DIVISOR
-from ottla.cluster.listeners.grpc.limits.admission import QueueLimits
 from ottla.cluster.listeners.grpc.server import MAX_MESSAGE_BYTES
 from ottla.cluster.listeners.kafka.server import KafkaLimits
 from ottla.cluster.settings.endpoints import parse_endpoints

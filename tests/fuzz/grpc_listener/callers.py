@@ -10,8 +10,8 @@ import grpc.aio
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from ottla.cluster.grpc_server.method_handlers import find_handler, function_of
 from ottla.cluster.listeners.grpc.table import METHODS
-from ottla.cluster.listeners.grpc.transport.method_handlers import find_handler, function_of
 from tests.fuzz.grpc_listener.calls import Call
 from tests.fuzz.grpc_listener.loop_time import OWN
 from tests.fuzz.grpc_listener.members import Members

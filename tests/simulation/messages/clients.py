@@ -16,7 +16,7 @@ import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.errors import status_code
+from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.node.broker import Broker

@@ -9,12 +9,12 @@ from weakref import WeakSet
 
 import pytest
 
+from ottla.cluster.grpc_server.grpc_departures import until_caller_leaves
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
-from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.dispatcher import Dispatcher
 from ottla.simulator.cluster import until

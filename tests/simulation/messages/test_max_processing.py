@@ -11,8 +11,8 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.counters import TrafficCounters
+from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.listeners.grpc.calls import Stream
-from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.errors import OttlaError

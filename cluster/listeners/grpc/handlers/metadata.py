@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
-from ottla.cluster.listeners.grpc.errors import to_proto
+from ottla.cluster.grpc_server.errors import to_proto
 from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.listeners.kafka.addresses import kafka_listener
 from ottla.common.commands import command_line

@@ -11,12 +11,11 @@ import grpc.aio
 import pytest
 
 from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.cluster.grpc_server import burst_server, grpc_proxy
+from ottla.cluster.grpc_server.grpc_proxy import GrpcProxy
 from ottla.cluster.listeners.grpc.logins import SecureLogins
 from ottla.cluster.listeners.grpc.server import ServerFactory
-from ottla.cluster.listeners.grpc.transport import burst_server
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers import grpc_proxy
-from ottla.cluster.peers.grpc_proxy import GrpcProxy
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
 from tests.cluster.security.tls.test_grpc_proxy import channel_to, proxying, serving

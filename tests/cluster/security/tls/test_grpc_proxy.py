@@ -19,14 +19,14 @@ import pytest
 from grpc.experimental.session_cache import ssl_session_cache_lru
 
 from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.cluster.grpc_server import grpc_proxy
+from ottla.cluster.grpc_server.grpc_proxy import GrpcProxy
 from ottla.cluster.limits import read_budget
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.peers import grpc_proxy
-from ottla.cluster.peers.grpc_proxy import GrpcProxy
-from ottla.cluster.peers.ports import ListenerError
+from ottla.cluster.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic

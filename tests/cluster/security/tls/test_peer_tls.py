@@ -15,13 +15,13 @@ import pytest
 from ottla.certificates.authority import CLIENT, SERVER, Validity
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.certificates.errors import CertificateError
+from ottla.cluster.grpc_server.grpc_proxy import _grpc_address
 from ottla.cluster.peers.grpc_network import SERVICE
-from ottla.cluster.peers.grpc_proxy import _grpc_address
 from ottla.cluster.peers.host_names import HostNames
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError, PeerRefusedError, PeerStream
 from ottla.cluster.peers.node_network import NodeNetwork
-from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.peers.tcp_streams import TcpStreams
+from ottla.cluster.ports import ListeningPort
 from ottla.cluster.security.tls import handshakes
 from ottla.cluster.security.tls.peer_tls import PeerTls
 from ottla.cluster.security.tls.tls_settings import TlsSettings

@@ -1,6 +1,6 @@
 """Translates the ACLs and users of AdminService from and to protobuf."""
 
-from ottla.cluster.listeners.grpc.errors import to_proto
+from ottla.cluster.grpc_server.errors import to_proto
 from ottla.cluster.security.authorization.acl_rules import AccessQuestion
 from ottla.cluster.services.scram_users import DescribedUser
 from ottla.kraft.metadata.acls import ANY, WILDCARD, Acl, AclFields, PatternType, Permission

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from ottla.cluster.listeners.grpc.errors import of_refusal
+from ottla.cluster.grpc_server.errors import of_refusal
 from ottla.cluster.services.client_quotas import NameMatch, QuotaFilter
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.effective_config import EffectiveValue

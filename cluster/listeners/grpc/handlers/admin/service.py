@@ -9,9 +9,9 @@ from uuid import UUID
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.log_settings import grows_without_limit
+from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.calls import Call
-from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
 from ottla.cluster.listeners.grpc.handlers.admin import access, configs
 from ottla.cluster.membership.quorum_service import QuorumService

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
+from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.limits.send_budget import SendBudget, UnreadResponsesError
 from ottla.cluster.listeners.grpc.calls import Call, Stream
 from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
@@ -13,7 +14,6 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
-from ottla.cluster.listeners.grpc.transport.open_calls import OpenCalls
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import messaging_pb2 as pb
 

@@ -4,7 +4,7 @@ import asyncio
 import gc
 import weakref
 
-from ottla.cluster.peers.grpc_departures import until_caller_leaves
+from ottla.cluster.grpc_server.grpc_departures import until_caller_leaves
 
 
 class Something:

@@ -15,12 +15,12 @@ from google.rpc.status_pb2 import Status
 
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.loop_delay import LoopDelay
+from ottla.cluster.grpc_server import burst_server as transport
+from ottla.cluster.grpc_server.admission import Queue, TimedQueue
+from ottla.cluster.grpc_server.caller import set_caller
 from ottla.cluster.limits import call_queue
-from ottla.cluster.listeners.grpc.caller import set_caller
-from ottla.cluster.listeners.grpc.limits.admission import Queue, TimedQueue
 from ottla.cluster.listeners.grpc.server import burst_server
 from ottla.cluster.listeners.grpc.table import queue_of
-from ottla.cluster.listeners.grpc.transport import burst_server as transport
 from ottla.cluster.security.caller import Caller
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
 from tests.support.grpc_servers import LIMITS, RunningServer, running_server, unary

@@ -18,9 +18,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from ottla.cluster.counters import GrpcQueueCounters
+from ottla.cluster.grpc_server import burst_server
+from ottla.cluster.grpc_server.burst_server import BURST_EVENTS, BurstServer
 from ottla.cluster.listeners.grpc.server import OPTIONS, ServerFactory, choose_server
-from ottla.cluster.listeners.grpc.transport import burst_server
-from ottla.cluster.listeners.grpc.transport.burst_server import BURST_EVENTS, BurstServer
 from ottla.cluster.settings.node_config import load
 from tests.support.dispatchers import stream_of
 from tests.support.grpc_servers import BOTH_SERVERS, SERVERS, RunningServer, running_server, unary
@@ -195,7 +195,7 @@ async def test_a_server_that_has_never_started_frees_its_port() -> None:
 def test_a_process_ends_although_its_servers_were_not_stopped() -> None:
     program = """if True:
         import asyncio, gc
-        from ottla.cluster.listeners.grpc.transport.burst_server import BurstServer
+        from ottla.cluster.grpc_server.burst_server import BurstServer
         async def main():
             for starts in (True, False):
                 server = BurstServer([], {}, lambda _method: None, 1000)

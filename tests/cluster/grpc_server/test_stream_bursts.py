@@ -11,9 +11,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from ottla.cluster.grpc_server import burst_server
+from ottla.cluster.grpc_server.burst_server import BURST_EVENTS, BURST_S, BurstServer
 from ottla.cluster.listeners.grpc.table import queue_of
-from ottla.cluster.listeners.grpc.transport import burst_server
-from ottla.cluster.listeners.grpc.transport.burst_server import BURST_EVENTS, BURST_S, BurstServer
 from ottla.simulator.loop import simulate
 
 CALLER = ContextVar("caller", default="nobody")

@@ -21,7 +21,7 @@ import ottla.storage.errors
 import ottla.storage.producers.errors
 from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
-from ottla.cluster.listeners.grpc.errors import abort, of_code, status_code, to_proto
+from ottla.cluster.grpc_server.errors import abort, of_code, status_code, to_proto
 from ottla.cluster.membership.admission import VoterError
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import common_pb2 as pb

@@ -41,15 +41,10 @@ import grpc.aio
 from google.protobuf.message import DecodeError
 from grpc._cython import cygrpc  # type: ignore[attr-defined]  # noqa: TID251
 
-from ottla.cluster.listeners.grpc.caller import client_of
-from ottla.cluster.listeners.grpc.limits.admission import Queue, RefusalStatus, TimedQueue
-from ottla.cluster.listeners.grpc.transport.method_handlers import (
-    HandlerFunction,
-    find_handler,
-    function_of,
-    run_handler,
-)
-from ottla.cluster.listeners.grpc.transport.open_calls import CLOSE_TIMEOUT_S, STOPPING
+from ottla.cluster.grpc_server.admission import Queue, RefusalStatus, TimedQueue
+from ottla.cluster.grpc_server.caller import client_of
+from ottla.cluster.grpc_server.method_handlers import HandlerFunction, find_handler, function_of, run_handler
+from ottla.cluster.grpc_server.open_calls import CLOSE_TIMEOUT_S, STOPPING
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.common.clock import real_time
 from ottla.common.concurrency import wait_for_futures

@@ -27,7 +27,7 @@ import grpc.aio
 
 from ottla.cluster.limits.read_budget import FIRST_BYTES, TURN_BYTES, TURN_INTERVAL_S, ReadBudget
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.peers.ports import ListenerError, ListeningPort, SocketSecurity
+from ottla.cluster.ports import ListenerError, ListeningPort, SocketSecurity
 from ottla.cluster.security.authentication.failure_budget import FailureBudget, limited_address
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import client_certificate, client_host, limit_read_ahead

@@ -14,8 +14,8 @@ from grpc_status.rpc_status import to_status
 from ottla.cluster.counters import GrpcQueueCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers, Due
 from ottla.cluster.event_loop.loop_delay import LoopDelay
+from ottla.cluster.grpc_server.errors import status_of
 from ottla.cluster.limits.call_queue import MAX_RESERVED_BYTES, RUNNING_S, CallQueue, RefusalReason
-from ottla.cluster.listeners.grpc.errors import status_of
 from ottla.cluster.settings.memory_shares import QueueShares
 from ottla.errors import PUSHBACK_KEY, ErrorCode, OttlaError
 

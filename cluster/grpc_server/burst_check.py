@@ -6,8 +6,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from ottla.cluster.listeners.grpc.limits.admission import Queue
-from ottla.cluster.listeners.grpc.transport.burst_server import MAX_CALLS_IN_CORE, BurstServer
+from ottla.cluster.grpc_server.admission import Queue
+from ottla.cluster.grpc_server.burst_server import MAX_CALLS_IN_CORE, BurstServer
 from ottla.common.http_proxy import NO_GRPC_PROXY
 from ottla.common.node_log import get_logger
 
