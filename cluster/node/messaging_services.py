@@ -14,12 +14,12 @@ from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoor
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
 from ottla.cluster.messaging.consumers.hosted_queues import HostedQueues
 from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
-from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.consumers.pull_service import PullService
 from ottla.cluster.messaging.consumers.retry_log_deleter import RetryLogDeleter
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.delay_service import DelayService
+from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.publish_service import PublishService

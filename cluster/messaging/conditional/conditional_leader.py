@@ -47,8 +47,8 @@ from ottla.cluster.messaging.conditional.key_scan import (
     takes_long,
 )
 from ottla.cluster.messaging.conditional.scan_turns import ScanTurns
-from ottla.cluster.messaging.consumers.log_continuity import Continuation
-from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
+from ottla.cluster.messaging.log_access.log_continuity import Continuation
+from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, PublishNotConfirmedError

@@ -11,7 +11,7 @@ from ottla.cluster.messaging.conditional.conditional_leader import (
 )
 from ottla.cluster.messaging.conditional.grown_topics import require_original_partitions
 from ottla.cluster.messaging.conditional.key_scan import CursorTooOldError
-from ottla.cluster.messaging.consumers.log_continuity import Continuation
+from ottla.cluster.messaging.log_access.log_continuity import Continuation
 from ottla.cluster.messaging.publishing.rounds import LEADER_SHARE, CommittedBatches, Outcome, PublishRounds
 from ottla.cluster.messaging.reading.cursor import Cursor
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint

@@ -11,12 +11,12 @@ from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies, NodeDueClock
 from ottla.cluster.messaging.consumers.group_topics import GroupDeadLetterTopic
-from ottla.cluster.messaging.consumers.lost_records import LostRecords
 from ottla.cluster.messaging.consumers.member_protocol import MemberPartition
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
+from ottla.cluster.messaging.log_access.lost_records import LostRecords
 from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal

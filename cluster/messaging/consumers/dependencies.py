@@ -13,8 +13,8 @@ from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
-from ottla.cluster.messaging.consumers.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
+from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import Authorizer

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Sequence
 from uuid import UUID
 
-from ottla.cluster.messaging.consumers.batch_read import READ_BYTES, WAIT_MS, BatchRead
-from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
-from ottla.cluster.messaging.consumers.log_continuity import Continuation
-from ottla.cluster.messaging.consumers.lost_records import LostRecords
-from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, ReadBatches
+from ottla.cluster.messaging.log_access.batch_read import READ_BYTES, WAIT_MS, BatchRead
+from ottla.cluster.messaging.log_access.batch_unpacker import BatchUnpacker
+from ottla.cluster.messaging.log_access.log_continuity import Continuation
+from ottla.cluster.messaging.log_access.lost_records import LostRecords
+from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange, ReadBatches
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record

@@ -6,11 +6,11 @@ from functools import partial
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
-from ottla.cluster.messaging.consumers.lost_records import LostRecords
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
-from ottla.cluster.messaging.consumers.partition_leader_client import DeleteRecordsBefore, GetOffsetRange, ReadBatches
+from ottla.cluster.messaging.log_access.batch_unpacker import BatchUnpacker
+from ottla.cluster.messaging.log_access.lost_records import LostRecords
+from ottla.cluster.messaging.log_access.partition_leader_client import DeleteRecordsBefore, GetOffsetRange, ReadBatches
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.common.cpu_threads import run_in_cpu_thread

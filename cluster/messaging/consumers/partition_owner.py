@@ -5,11 +5,11 @@ from uuid import UUID
 
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.leases import tag_in, without_tag
-from ottla.cluster.messaging.consumers.log_continuity import Continuation
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
-from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, ReadStart
+from ottla.cluster.messaging.log_access.log_continuity import Continuation
+from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange, ReadStart
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.retries.core.finished_offsets import is_reset
 from ottla.retries.dead_letter_topic import SourcePartition

@@ -8,9 +8,9 @@ from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.leases import Lease
-from ottla.cluster.messaging.consumers.lost_records import REPORT_AFTER_S
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, TOO_LARGE, NegativeAck
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
+from ottla.cluster.messaging.log_access.lost_records import REPORT_AFTER_S
 from ottla.cluster.security.caller import Caller
 from ottla.common.concurrency import shielded
 from ottla.errors import ErrorCode, OttlaError

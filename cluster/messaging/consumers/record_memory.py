@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.messaging.consumers.batch_read import READ_BYTES
+from ottla.cluster.messaging.log_access.batch_read import READ_BYTES
 from ottla.common.node_log import get_logger
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.record_lookup import RecordLookup

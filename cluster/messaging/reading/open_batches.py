@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ottla.cluster.messaging.consumers.batch_unpacker import MAX_BATCHES_PER_STEP, BatchUnpacker
+from ottla.cluster.messaging.log_access.batch_unpacker import MAX_BATCHES_PER_STEP, BatchUnpacker
 from ottla.cluster.services.fetch import Fetched
 from ottla.records.batch import iter_epoch_starts, iter_headers
 from ottla.records.compression import Compression

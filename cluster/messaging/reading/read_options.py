@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from ottla.cluster.messaging.consumers.log_continuity import DiscontinuityError, TopicRecreatedError
+from ottla.cluster.messaging.log_access.log_continuity import DiscontinuityError, TopicRecreatedError
 from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX, Coverage, Cursor
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.errors import ErrorCode

@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ottla.cluster.messaging.consumers.batch_read import BatchRead
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
-from ottla.cluster.messaging.consumers.lost_records import confirmed_loss
-from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
+from ottla.cluster.messaging.log_access.batch_read import BatchRead
+from ottla.cluster.messaging.log_access.lost_records import confirmed_loss
+from ottla.cluster.messaging.log_access.partition_leader_client import ReadBatches
 from ottla.cluster.messaging.reading.open_batches import OpenBatches, shared_batches
 from ottla.common.callbacks import Callbacks
 from ottla.errors import ErrorCode, OttlaError

@@ -5,8 +5,8 @@ from typing import NamedTuple
 from uuid import UUID
 
 from ottla.cluster.errors import OffsetNotAvailableError
-from ottla.cluster.messaging.consumers.log_continuity import Continuation
-from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadStart
+from ottla.cluster.messaging.log_access.log_continuity import Continuation
+from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadStart
 from ottla.cluster.messaging.reading.cursor import Position
 from ottla.cluster.messaging.reading.read_options import ReadOptions
 from ottla.cluster.services.offsets import OffsetQuery

@@ -23,12 +23,12 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from ottla.cluster.messaging.consumers.batch_read import WAIT_MS, BatchRead
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
-from ottla.cluster.messaging.consumers.log_continuity import Continuation, TopicRecreatedError
-from ottla.cluster.messaging.consumers.lost_records import LostRecordsError, confirmed_loss
-from ottla.cluster.messaging.consumers.partition_leader_client import ReadBatches
+from ottla.cluster.messaging.log_access.batch_read import WAIT_MS, BatchRead
+from ottla.cluster.messaging.log_access.log_continuity import Continuation, TopicRecreatedError
+from ottla.cluster.messaging.log_access.lost_records import LostRecordsError, confirmed_loss
+from ottla.cluster.messaging.log_access.partition_leader_client import ReadBatches
 from ottla.cluster.messaging.reading.cursor import Coverage, Cursor, Position
 from ottla.cluster.messaging.reading.open_batches import SHARED_BYTES_MAX, OpenBatches
 from ottla.cluster.messaging.reading.read_options import ReadOptions, check_partition_count

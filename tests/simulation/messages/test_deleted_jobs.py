@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.messaging.consumers.partition_leader_client import DeleteRecordsBefore
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
+from ottla.cluster.messaging.log_access.partition_leader_client import DeleteRecordsBefore
 from ottla.kraft.metadata.requests import CreateTopics, DeleteTopics, NewTopic
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC

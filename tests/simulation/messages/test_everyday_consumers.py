@@ -11,10 +11,10 @@ from ottla.cluster.counters import RequestDurations, TrafficCounters
 from ottla.cluster.listeners.grpc.handlers.messaging import consume
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
-from ottla.cluster.messaging.consumers.batch_read import BatchRead
 from ottla.cluster.messaging.consumers.commit_rounds import ROUND_S
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
+from ottla.cluster.messaging.log_access.batch_read import BatchRead
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.retries import topic_names
 from ottla.simulator.cluster import SimCluster

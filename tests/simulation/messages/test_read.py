@@ -11,9 +11,9 @@ from ottla.client.admin import Admin
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.limits.send_budget import SendBudget, UnreadResponsesError
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
-from ottla.cluster.messaging.consumers import batch_unpacker
-from ottla.cluster.messaging.consumers.log_continuity import Continuation
-from ottla.cluster.messaging.consumers.partition_leader_client import LeaderAnswer, PartitionLeaderClient, ReadBatches
+from ottla.cluster.messaging.log_access import batch_unpacker
+from ottla.cluster.messaging.log_access.log_continuity import Continuation
+from ottla.cluster.messaging.log_access.partition_leader_client import LeaderAnswer, PartitionLeaderClient, ReadBatches
 from ottla.cluster.messaging.reading import read_service
 from ottla.cluster.messaging.reading.cursor import parse_cursor
 from ottla.cluster.security.audit.events import AuditEvent

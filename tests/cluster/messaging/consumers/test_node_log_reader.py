@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.messaging.consumers.batch_read import WAIT_MS
 from ottla.cluster.messaging.consumers.node_log_reader import LogTruncatedError, NodeLogReader
-from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadBatches
+from ottla.cluster.messaging.log_access.batch_read import WAIT_MS
+from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadBatches
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.common.callbacks import Callbacks
 from ottla.errors import ErrorCode, OttlaError

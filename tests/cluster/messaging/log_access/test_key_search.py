@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from ottla.cluster.messaging.conditional import key_scan
 from ottla.cluster.messaging.conditional.key_scan import Conflict, CursorTooOldError, EarlierAttempt, KeyScan
-from ottla.cluster.messaging.consumers import batch_unpacker
-from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
+from ottla.cluster.messaging.log_access import batch_unpacker
+from ottla.cluster.messaging.log_access.batch_unpacker import BatchUnpacker
 from ottla.records.batch import HEADER_BYTES, batch_without_records, iter_epoch_starts, parse_header, seal
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError

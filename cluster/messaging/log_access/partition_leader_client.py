@@ -6,13 +6,13 @@ from contextlib import suppress
 import msgspec
 
 from ottla.cluster.errors import OffsetNotAvailableError
-from ottla.cluster.messaging.consumers.log_continuity import (
+from ottla.cluster.messaging.log_access.log_continuity import (
     Continuation,
     PositionTruncatedError,
     epoch_before,
     find_discontinuity,
 )
-from ottla.cluster.messaging.consumers.lost_records import confirmed_loss
+from ottla.cluster.messaging.log_access.lost_records import confirmed_loss
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.cluster.replication.partition import Partition

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.messaging.consumers import batch_unpacker
-from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
+from ottla.cluster.messaging.log_access import batch_unpacker
+from ottla.cluster.messaging.log_access.batch_unpacker import BatchUnpacker
 from ottla.records.batch import parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError

@@ -5,8 +5,8 @@ from functools import partial
 
 from ottla.cluster.event_loop.coarse_timers import Due
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
-from ottla.cluster.messaging.consumers.log_continuity import find_discontinuity
-from ottla.cluster.messaging.consumers.partition_leader_client import MAX_WAIT_S, ReadBatches
+from ottla.cluster.messaging.log_access.log_continuity import find_discontinuity
+from ottla.cluster.messaging.log_access.partition_leader_client import MAX_WAIT_S, ReadBatches
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition
