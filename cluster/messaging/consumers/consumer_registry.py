@@ -8,21 +8,14 @@ from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
+from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.security.caller import Caller
 from ottla.common.callbacks import Callbacks
 from ottla.common.node_log import get_logger
-from ottla.errors import ErrorCode, OttlaError
 
 log = get_logger("consumers")
 
 GRACE_S = 1.0
-
-
-class NotServingError(OttlaError):
-    """This node has just started or is about to stop."""
-
-    code = ErrorCode.BROKER_NOT_AVAILABLE
-    retriable = True
 
 
 class ConsumerRegistry:

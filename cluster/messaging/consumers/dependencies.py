@@ -3,45 +3,34 @@
 import asyncio
 import random
 from contextlib import suppress
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from ottla.cluster.counters import ConsumerCounters
-from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
-from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
+from ottla.cluster.messaging.log_access.dependencies import ReadDependencies
 from ottla.cluster.messaging.publishing.publish_service import PublishService
-from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.services.fetch import FetchService
-from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.clock import Clock
 from ottla.common.formats import LEVEL_8
 from ottla.retries.core.key_scheduler import NEVER_MS
 
 
-class ConsumerDependencies(NamedTuple):
-    """Gives consumers access to topics, groups and the time."""
+@dataclass(frozen=True)
+class ConsumerDependencies(ReadDependencies):
+    """Also gives consumers access to groups, and lets them write."""
 
-    incarnation: Incarnation
-    lease: BrokerLease
-    metadata_view: MetadataView
     side_topics: GroupTopics
     groups: GroupCoordinatorClient
-    leaders: PartitionLeaderClient
-    fetch: FetchService
     publish: PublishService
-    clock: Clock
     rng: random.Random
     join_limiter: JoinLimiter
     commit_rounds: CommitRounds
     service_epoch: ServiceEpoch
-    timetable: CoarseTimers
     limited_log: RateLimitedLogger
     authorizer: Authorizer
     counters: ConsumerCounters

@@ -9,7 +9,8 @@ import msgspec
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.coordinators import Coordinators, HostedMember
-from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry, NotServingError
+from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
+from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.common.node_log import get_logger

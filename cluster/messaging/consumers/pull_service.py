@@ -19,13 +19,14 @@ from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, tag_of
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
-from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry, NotServingError
+from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.leases import tag_in
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.nacks import NegativeAck
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S, NotReadYetError, PulledGroup
+from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer

@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 
 from ottla.cluster.event_loop.coarse_timers import Due
-from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.log_access.dependencies import ReadDependencies
 from ottla.cluster.messaging.log_access.log_continuity import find_discontinuity
 from ottla.cluster.messaging.log_access.partition_leader_client import MAX_WAIT_S, ReadBatches
 from ottla.cluster.replication.partition import Partition
@@ -22,7 +22,7 @@ ANY_REPLICA = FetchClient(any_replica=True)
 class BatchRead:
     """One read of one partition, with the node's own rights."""
 
-    def __init__(self, dependencies: ConsumerDependencies, query: ReadBatches) -> None:
+    def __init__(self, dependencies: ReadDependencies, query: ReadBatches) -> None:
         self._node = dependencies
         self._query = query
         self._changed = asyncio.Event()

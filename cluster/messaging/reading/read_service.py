@@ -12,8 +12,7 @@ from functools import partial
 from weakref import WeakValueDictionary
 
 from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
-from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
-from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
+from ottla.cluster.messaging.log_access.dependencies import ReadDependencies, Supervisor
 from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX
 from ottla.cluster.messaging.reading.read_options import ReadOptions
 from ottla.cluster.messaging.reading.record_waits import RecordWaits
@@ -44,13 +43,13 @@ class TooManyStartsError(OttlaError):
 class ReadService:
     """Holds the readers of a node."""
 
-    def __init__(self, dependencies: ConsumerDependencies, registry: ConsumerRegistry) -> None:
+    def __init__(self, dependencies: ReadDependencies, supervisor: Supervisor) -> None:
         self._node = dependencies
-        self._registry = registry
+        self._supervisor = supervisor
         self._readers: dict[str, dict[TopicReader, None]] = {}
         self._start_slots = WeakValueDictionary[tuple[str, int], asyncio.Semaphore]()
         """By topic and number of partitions, so a leader that hangs holds up no reader of another topic."""
-        self.waits = RecordWaits(dependencies, registry)
+        self.waits = RecordWaits(dependencies, supervisor)
         self.steps = RoundLimiter()
         """A reader takes a slot for each step, because one record can wake thousands of them."""
 
@@ -65,7 +64,7 @@ class ReadService:
 
         Raises TooManyStartsError after `max_queue_s` in the queue, and other OttlaErrors.
         """
-        self._registry.check_open()
+        self._supervisor.check_open()
         # With stale metadata, the reader could miss a new partition, or take its end offset from a replaced leader.
         await self._node.metadata_view.confirm_metadata(ATTEMPT_S)
         reader = await self._new_reader(options, self._node.metadata_view.image, max_queue_s)

@@ -4,9 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
-from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.log_access.batch_read import BatchRead
+from ottla.cluster.messaging.log_access.dependencies import ReadDependencies, Supervisor
 from ottla.cluster.messaging.log_access.lost_records import confirmed_loss
 from ottla.cluster.messaging.log_access.partition_leader_client import ReadBatches
 from ottla.cluster.messaging.reading.open_batches import OpenBatches, shared_batches
@@ -29,9 +28,9 @@ class _Wait(NamedTuple):
 class RecordWaits:
     """The waits of one node. They pass small reads on, because reading and decoding are half the cost of a response."""
 
-    def __init__(self, dependencies: ConsumerDependencies, registry: ConsumerRegistry) -> None:
+    def __init__(self, dependencies: ReadDependencies, supervisor: Supervisor) -> None:
         self._node = dependencies
-        self._registry = registry
+        self._supervisor = supervisor
         self._waits: dict[ReadBatches, _Wait] = {}
 
     def __len__(self) -> int:
@@ -42,7 +41,7 @@ class RecordWaits:
         if query not in self._waits:
             callbacks: Callbacks[int, OpenBatches | None, Refusal | None] = Callbacks()
             read = BatchRead(self._node, query)
-            task = self._registry.supervise(self._wait(query, read, callbacks), f"the readers of {query.topic}")
+            task = self._supervisor.supervise(self._wait(query, read, callbacks), f"the readers of {query.topic}")
             self._waits[query] = _Wait(task, read, callbacks)
         wait = self._waits[query]
         wait.callbacks.add(on_readable)

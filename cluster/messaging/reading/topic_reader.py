@@ -23,9 +23,8 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
-from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
-from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.log_access.batch_read import WAIT_MS, BatchRead
+from ottla.cluster.messaging.log_access.dependencies import NotServingError, ReadDependencies
 from ottla.cluster.messaging.log_access.log_continuity import Continuation, TopicRecreatedError
 from ottla.cluster.messaging.log_access.lost_records import LostRecordsError, confirmed_loss
 from ottla.cluster.messaging.log_access.partition_leader_client import ReadBatches
@@ -55,7 +54,7 @@ class TopicReader:
 
     def __init__(
         self,
-        dependencies: ConsumerDependencies,
+        dependencies: ReadDependencies,
         waits: RecordWaits,
         options: ReadOptions,
         topic: TopicImage,

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
-from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
+from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import AlterPartitionReassignments, ElectLeaders, Reassignment

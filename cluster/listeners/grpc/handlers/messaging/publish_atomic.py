@@ -19,7 +19,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
     max_wait_of,
     publish_response,
 )
-from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
+from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import PartitionBatches

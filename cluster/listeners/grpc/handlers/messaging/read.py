@@ -21,9 +21,9 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     MAX_KEEPALIVES_PER_STEP,
     RESPONSE_BYTES_MAX,
 )
-from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.messaging.consumers.record_too_large import exceeds_response
 from ottla.cluster.messaging.log_access.batch_read import READ_BYTES
+from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.messaging.reading.cursor import CURSOR_BYTES_MAX, KEYS_MAX, parse_cursor
 from ottla.cluster.messaging.reading.open_batches import OpenBatches
 from ottla.cluster.messaging.reading.read_options import ReadOptions
