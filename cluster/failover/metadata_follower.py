@@ -30,13 +30,13 @@ from itertools import islice
 from typing import NamedTuple
 
 from ottla.cluster.failover.local_changes import LocalChanges, LocalReplica, local_changes, unassigned_logs
-from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.pending_logs import PendingLogs
-from ottla.cluster.failover.throttles import throttle
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import ElectedState
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.cluster.replication.throttles import throttle
+from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger

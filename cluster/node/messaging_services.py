@@ -2,7 +2,6 @@
 
 from ottla.cluster.clocks.cluster_clock import EarliestClock
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
-from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.messaging.conditional.conditional_leader import ConditionalLeader
@@ -27,6 +26,7 @@ from ottla.cluster.messaging.reading.read_service import ReadService
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.node.transaction_services import TransactionServices
 from ottla.cluster.settings.cgroup_limits import read_shares
+from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.node_log import get_logger
 
 

@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping, Sequence
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.failover.log_settings import grows_without_limit
 from ottla.cluster.metrics.cluster_counts import count_cluster
 from ottla.cluster.metrics.node_snapshot import (
     BackupFacts,
@@ -22,6 +21,7 @@ from ottla.cluster.metrics.process import process_facts
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.settings.log_settings import grows_without_limit
 from ottla.common.histogram import Durations
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.storage.disk import Disk

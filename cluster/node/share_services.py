@@ -5,7 +5,7 @@ import asyncio
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.node.broker_parts import BrokerParts
 from ottla.cluster.services.coordinator_locator import CoordinatorTopic
-from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.cluster.shares.coordinators import ShareCoordinators
 from ottla.cluster.shares.fetch import ShareFetchService
 from ottla.cluster.shares.group_states import GroupStates

@@ -9,7 +9,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from ottla.kraft.metadata_cache import Metadata

@@ -12,7 +12,7 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions

@@ -7,13 +7,13 @@ from msgspec import structs
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
-from ottla.cluster.failover.log_settings import log_config
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
 from ottla.cluster.security.authorization.requirements import STORE_CHANGE
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.cluster.settings.log_settings import log_config
 from ottla.common.secret import HIDDEN
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.client_metrics import describe_client_metrics

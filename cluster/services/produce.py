@@ -25,7 +25,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION, FailedBatches, SequenceRange, sequence_range
-from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.slow_requests import SlowRequestLog

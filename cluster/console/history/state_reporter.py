@@ -15,11 +15,11 @@ from ottla.cluster.console.history.observed_node import ObservedNode
 from ottla.cluster.console.history.sampler import NODE, TRAFFIC, NodeColumn, NodeSampler, TopicColumn, read_traffic
 from ottla.cluster.console.history.series import SeriesKey
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.failover.log_settings import grows_without_limit
 from ottla.cluster.metrics.process import ProcessFacts, process_facts
 from ottla.cluster.metrics.reports import offset_in
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.settings.log_settings import grows_without_limit
 
 RATE_S = 3
 """Rates cover at least this time."""

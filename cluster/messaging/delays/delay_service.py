@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ottla.cluster.coordination.placement import partition_for
-from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.delays.delay_leader import DelayedBatch, DelayedBatches, DelayLeader
 from ottla.cluster.messaging.delays.due_record_sender import DueRecordSender
 from ottla.cluster.messaging.delays.due_time import DueTime
@@ -25,8 +24,9 @@ from ottla.cluster.messaging.publishing.rounds import (
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError

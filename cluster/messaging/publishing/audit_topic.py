@@ -6,8 +6,8 @@ from uuid import uuid4
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.internal_topic import InternalTopic
-from ottla.cluster.services.internal_topics import AUDIT_WRITER
+from ottla.cluster.services.internal_topic_creation import InternalTopic
+from ottla.cluster.services.internal_topic_guard import AUDIT_WRITER
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC
 from ottla.records.record import BatchBuilder

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.errors import NotCaughtUpError
-from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.publish_leader import PUBLISH, PublishBatches, PublishLeader
 from ottla.cluster.messaging.publishing.rounds import (
     LEADER_SHARE,
@@ -22,8 +21,9 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
+from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.errors import OttlaError

@@ -10,7 +10,7 @@ from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
-from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.kraft.metadata.effective_config import REQUIRED_SETTINGS, topic_resource
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage

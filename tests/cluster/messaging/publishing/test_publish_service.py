@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.publish_leader import PublishBatches, PublishLeader
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
+from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.image import MetadataImage

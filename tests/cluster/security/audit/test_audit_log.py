@@ -18,7 +18,7 @@ from ottla.cluster.security.authentication.passwords import password_changes
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.internal_topics import AUDIT_WRITER, check_not_internal
+from ottla.cluster.services.internal_topic_guard import AUDIT_WRITER, check_not_internal
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import ConfigResource, ResourceType

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 import ottla
-from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.audit_topic import AuditTopic
 from ottla.cluster.node.node_access import NodeAccess
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.services.group_audit import ADVANCES_PER_HOUR, GroupAudit
+from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acls import Operation
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, OFFSETS_TOPIC

@@ -8,7 +8,6 @@ from uuid import UUID
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.failover.log_settings import grows_without_limit
 from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.calls import Call
@@ -32,6 +31,7 @@ from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.delete_records import DeleteRecordsForwarder
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.cluster.services.scram_users import RequestedCredential, ScramUserService
+from ottla.cluster.settings.log_settings import grows_without_limit
 from ottla.cluster.transactions.admin import TransactionAdminService
 from ottla.cluster.transactions.core.records import TransactionMetadata
 from ottla.cluster.transactions.core.requests import AbortTransaction

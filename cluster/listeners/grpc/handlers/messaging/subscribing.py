@@ -7,7 +7,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.topics import compiled
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.nacks import NegativeAck
-from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.commands import command_line
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError

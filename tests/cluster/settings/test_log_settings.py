@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from ottla.cluster.failover.log_settings import TopicSettings, log_config
+from ottla.cluster.settings.log_settings import TopicSettings, log_config
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     KAFKA_TOPIC_KEYS,
