@@ -139,9 +139,9 @@ def _check_beginning(data: bytearray, begin: int, header: BatchHeader) -> None:
         length, position = read_varint(data, begin)
     except IndexError:
         length, position = -1, begin
-    left = room - (position - begin) - length
-    others = header.records_count - 1
-    if length < RECORD_BYTES_MIN - 1 or left < others * RECORD_BYTES_MIN or (left and not others):
+    others, bytes_of_others = header.records_count - 1, room - (position - begin) - length
+    others_fit = bytes_of_others >= others * RECORD_BYTES_MIN if others else bytes_of_others == 0
+    if length < RECORD_BYTES_MIN - 1 or not others_fit:
         raise InvalidRecordError(
             f"{header.records_count} records in {room} bytes, but the first claims a length of {length}"
         )

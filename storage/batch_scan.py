@@ -1,4 +1,7 @@
-"""Searches the batches of a file: to find an offset, to sum their CRCs, and to tell a torn tail from damage."""
+"""Searches the batches of a file: to find an offset, to sum their CRCs, and to tell a torn tail from damage.
+
+`log_recovery` defines these faults.
+"""
 
 from struct import Struct
 
@@ -26,7 +29,8 @@ def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int) -> tuple[
     The search begins at the batch whose pair is `start`; no offset is missing from there to the position `stop`. It
     checks the CRC of the batches that it passes, but not of the one that it returns. Raises CorruptBatchError, OSError.
     """
-    (expected, position), chunk, origin = start, memoryview(b""), start[1]
+    expected, position = start
+    chunk, origin = memoryview(b""), position  # The file's bytes from `origin` on.
     while position < stop:
         if len(chunk) - (position - origin) < HEADER_BYTES:
             chunk, origin = read(position, min(SEEK_BYTES, stop - position)), position
@@ -89,7 +93,8 @@ def has_blank_sector(file: DiskFile, position: int, stop: int, base_offset: int)
     """
     first_end = position - position % SECTOR_BYTES + SECTOR_BYTES
     head = bytes(file.read(position, first_end - position))
-    if not any(head) and (len(head) >= LENGTH_END or any(base_offset.to_bytes(8)[: len(head)])):
+    must_be_nonzero = len(head) >= LENGTH_END or any(base_offset.to_bytes(8)[: len(head)])
+    if must_be_nonzero and not any(head):
         return True
     blank = bytes(SECTOR_BYTES)
     for origin in range(first_end, stop, SCAN_BYTES):

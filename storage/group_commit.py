@@ -32,8 +32,8 @@ class GroupCommit:
         self._disk = disk
         self._on_flushed = on_flushed
         self._on_error = on_error
-        self._dirty: dict[PartitionLog, None] = {}
-        self._work = asyncio.Event()
+        self._dirty: dict[PartitionLog, None] = {}  # The logs for `next_round`, in the order of their requests.
+        self._work = asyncio.Event()  # Set with each request, and cleared when a round begins.
         self.next_round = SyncRound()
         """The sync that covers the logs that are requested now."""
         self.syncs = 0

@@ -134,16 +134,16 @@ def _append(
     now_ms: int,
     marker: Marker | None = None,
 ) -> AppendInfo:
-    stamp = now_ms if log.config.message_timestamp_type == "LogAppendTime" else -1
+    stamp_ms = now_ms if log.config.message_timestamp_type == "LogAppendTime" else -1
     base = log.log_end_offset
-    placed = _place(data, checked, base, leader_epoch, stamp)
+    placed = _place(data, checked, base, leader_epoch, stamp_ms)
     log.set_clock(now_ms)
     log.append(data, placed, now_ms, now_ms)
     log.epochs.assign(leader_epoch, base)
     for (_, header), place in zip(checked, placed, strict=True):
         if header.producer_id >= 0:
             log.producers.update(header, place[1], now_ms, marker)
-    return AppendInfo(base, log.log_end_offset, leader_epoch, append_time_ms=stamp, batches=data)
+    return AppendInfo(base, log.log_end_offset, leader_epoch, append_time_ms=stamp_ms, batches=data)
 
 
 def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None) -> AppendInfo:
@@ -152,12 +152,12 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
     begun_ms, append_ms = times or AppendTimes(log.clock_ms, log.clock_ms)
     log.set_clock(max(log.clock_ms, append_ms))
     start, expected, first = log.local_start_offset, log.log_end_offset, parse_header(batches)
-    inside = start == expected and first.base_offset < start <= first.last_offset
-    if inside:
+    starts_inside_first = start == expected and first.base_offset < start <= first.last_offset
+    if starts_inside_first:
         expected = first.base_offset
     headers = _in_order(batches, expected, log.folder)
-    if inside:
-        # The leader's log starts inside this batch.
+    if starts_inside_first:
+        # This log is empty, and the leader's log starts inside a batch.
         log.truncate_fully_and_start_at(expected, log.producers)
     _check_first_epoch(log, headers[0][1])
     placed = [(p, h.base_offset, h.base_offset + h.last_offset_delta, h.max_timestamp) for p, h in headers]

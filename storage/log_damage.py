@@ -48,7 +48,7 @@ class LogDamage:
         self._start_offset = start_offset
         self._segments: dict[Segment, None] = {}
         """The segments that are suspect or have damaged ranges."""
-        self._suspects: set[Segment] = set()
+        self._suspects: set[Segment] = set()  # A subset of `_segments`. Only `note_check` and `forget` end a suspicion.
         self.incomplete_from: int | None = None
         """The producer states and leader epochs lack damaged batches from this offset on."""
         self.contested = range(0)

@@ -100,6 +100,7 @@ class LogDirectory:
         """What `load` has read so far."""
         self._lock = lock
         self._removals: dict[str, None] = {}
+        """The folders of deleted logs, oldest first, until their removal has ended."""
         self._removal_requested = asyncio.Event()
 
     @classmethod

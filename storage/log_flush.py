@@ -1,4 +1,7 @@
-"""Tracks how far a log is durable and which segments may be synced next. Its only I/O is the renaming of segments."""
+"""Tracks how far a log is durable and which segments may be synced next. Its only I/O is the renaming of segments.
+
+`segment_name` defines *provisional* and *publish*.
+"""
 
 from ottla.storage.disk import DiskFile
 from ottla.storage.segment import Segment
@@ -28,7 +31,7 @@ class FlushState:
     def __init__(self, files: SegmentFiles, segments: list[Segment], synced_offset: int) -> None:
         self._files = files
         self._segments = segments
-        self._in_flight: list[FlushTicket] = []
+        self._in_flight: list[FlushTicket] = []  # From `start_flush` until `complete` or `forget`.
         self.synced_offset = synced_offset
         """Everything before it is durable. It is at most the log end, and so is the end of every ticket in flight."""
 

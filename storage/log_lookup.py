@@ -214,8 +214,8 @@ class _Batches:
     def __init__(self, log: LogState, segment: Segment, offset: int) -> None:
         self._log = log
         self._segment = segment
-        self._offset = offset
-        self._batches: deque[TimedBatch] | None = None
+        self._offset = offset  # Where the last returned batch ends.
+        self._batches: deque[TimedBatch] | None = None  # Read, but not returned yet. None before the first read.
 
     def next(self) -> WithJobs["TimedBatch | None"]:
         """Return the next batch, or None at the end. Raises LogDamagedError, OSError."""
@@ -251,7 +251,7 @@ class TimedBatch:
     def __init__(self, header: BatchHeader, packed: Buffer) -> None:
         self.header = header
         self._packed = packed
-        self._data: bytes | None = None
+        self._data: bytes | None = None  # The records, once they were decompressed without an error.
 
     def first_at_or_after(self, timestamp_ms: int, offsets: range) -> WithJobs[TimestampedOffset | None]:
         """Return the first record within `offsets` whose timestamp is at least this one."""

@@ -31,7 +31,7 @@ class LogMaintenance:
     def __init__(self, log: LogState, saved: LogCheckpoint | None) -> None:
         self._log = log
         self._saved = None if saved is None else _with_digest(saved)
-        """The checkpoint that is on the disk."""
+        """The checkpoint that is on the disk, `_with_digest`. It changes only under `lock`, after the write."""
         self.lock = asyncio.Lock()
 
     async def checkpoint(self, *, closing: bool = False) -> None:
@@ -110,9 +110,8 @@ class LogMaintenance:
             return True
         # Only the checkpoint protects the start of an epoch: the CRC of a batch does not cover its epoch.
         noted_offset = max(0 if saved is None else saved.recovery_point - 1, log.local_start_offset)
-        if noted_offset < log.log_end_offset and log.epochs.epoch_at(noted_offset) != log.epochs.epoch_at(
-            log.log_end_offset - 1
-        ):
+        last_offset = log.log_end_offset - 1
+        if noted_offset <= last_offset and log.epochs.epoch_at(noted_offset) != log.epochs.epoch_at(last_offset):
             return True
         return (
             not has_side_files

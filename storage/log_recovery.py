@@ -1,6 +1,7 @@
 """Opens a partition log: determines its segments, its end, and the state of its producers and leader epochs.
 
-A power cut leaves two kinds of faults in the bytes that were not synced, and so not acknowledged:
+The *recovery point* is the offset up to which the checkpoint knows the log to be synced. A power cut leaves two kinds
+of faults in the bytes that were not synced, and so not acknowledged:
 
 - A *torn tail*: bytes after the last complete batch, without a valid batch after them. They are truncated.
 - A *hole*: the disk has stored a later page but not an earlier one, which reads as zeros. The log ends before the hole.
@@ -242,7 +243,9 @@ def _find_segments(run: _Recovery) -> tuple[list[SegmentName], int]:
     while len(live) > 1 and live[1].base_offset <= log_start:
         files.make_void(live.pop(0))
     point = log_start if saved is None else saved.recovery_point
-    run.recovery_point = max(min([point, *(name.base_offset for name in newer)]), live[0].base_offset)
+    # A segment that is newer than the checkpoint and begins below its recovery point is a truncation.
+    point = min([point, *(name.base_offset for name in newer)])
+    run.recovery_point = max(point, live[0].base_offset)
     run.sequence = max(name.sequence for name in names)
     return live, log_start
 
@@ -527,7 +530,7 @@ def _rebuild(run: _Recovery, segments: list[Segment]) -> tuple[LeaderEpochs, Pro
     """Return (epochs, producers): those of the checkpoint, updated with the batches since then."""
     point, unchecked = run.recovery_point, {segment.base_offset: segment for segment in segments}
     while True:
-        epochs = run.epochs.merged(())
+        epochs = run.epochs.copy()
         epochs.truncate_from_end(point)
         try:
             producers = _producers_at_recovery_point(run, segments)

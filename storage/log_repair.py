@@ -7,7 +7,7 @@ as compaction does. So a crash leaves either of them. Damaged bytes for which th
 
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import NamedTuple, TypeVar
 
 from ottla.records.batch import BatchHeader
@@ -86,7 +86,7 @@ class LogRepair:
         """Read the segment that contains `offset` from the device, and return its end. Damage makes it suspect."""
         log = self._log
         segment = log.segments[log.segment_index(offset)]
-        job, span = _Job(log, self._compactor, segment), segment.span(log.epochs.merged(()).epoch_at)
+        job, span = _Job(log, self._compactor, segment), segment.span(log.epochs.copy().epoch_at)
         with job.reading() as read:
             results, position = segment.check(read, span), 0
             while position < span.stop:
@@ -176,7 +176,7 @@ class _Job:
         self.log = log
         self.segment = segment
         self._compactor = compactor
-        self._truncations = log.truncations
+        self._truncations = log.truncations  # That of the log when the job began.
 
     def is_valid(self) -> bool:
         """Return whether the work may continue."""
@@ -202,7 +202,7 @@ class _Job:
             if self.is_removed:
                 yield self.segment.file.read
             else:
-                with _closing(self.log.files.open_again(self.segment)) as file:
+                with closing(self.log.files.open_again(self.segment)) as file:
                     yield file.read_uncached
         except READ_ERRORS as error:
             self.require_valid()
@@ -230,7 +230,7 @@ class _Rewrite:
         """Tombstones and markers before it may be missing in what replaces the damage."""
         self._compacted_offset = job.log.first_dirty_offset
         """Compaction has processed both the log and the copies up to here."""
-        self._superseding_offset = 0
+        self._superseding_offset = 0  # The highest superseding end of the logs that the copies come from.
 
     async def replace_segment(self) -> None:
         """Write the new segment, check it, and replace the old one."""
@@ -291,7 +291,7 @@ class _Rewrite:
         repaired.skip_deleted(offsets.start)
         if not is_complete:
             path = f"{self._old.stem}.{damaged.start_offset}{DAMAGED_SUFFIX}"
-            with _closing(log.disk.open(path, create=True)) as target:
+            with closing(log.disk.open(path, create=True)) as target:
                 await self._job.in_background(copy_pages(read, damaged.position, damaged.stop, target))
                 await log.disk.sync([target])
 
@@ -300,7 +300,7 @@ class _Rewrite:
         log = self._log
         span = rewritten.span(repaired.corrected(log.epochs).epoch_at)
         span = span._replace(end_offset=self._old.end_offset, stop=rewritten.file.size, crc_sum=repaired.crc_sum)
-        with _closing(log.disk.open(rewritten.file.path)) as file:
+        with closing(log.disk.open(rewritten.file.path)) as file:
             await self._job.in_background(rewritten.rescan(file.read_uncached, span))
         damaged_bytes = sum(damaged.stop - damaged.position for damaged in rewritten.damage)
         if damaged_bytes != repaired.invalid_bytes:
@@ -326,7 +326,7 @@ def _expected_epochs(log: LogState, segment: Segment) -> EpochAt:
     An incomplete log has rebuilt its epochs without the damaged batches, so it cannot confirm these: they stay damaged
     until a repair has copied them. A range that was only unreadable is read again like any other.
     """
-    epochs = log.epochs.merged(())
+    epochs = log.epochs.copy()
     if log.damage.is_complete:
         return epochs.epoch_at
     skipped = [damaged.offsets for damaged in segment.damage if damaged.reason != UNREADABLE]
@@ -336,14 +336,6 @@ def _expected_epochs(log: LogState, segment: Segment) -> EpochAt:
         return NO_BATCH_HAS_THIS_EPOCH if index and offset in skipped[index - 1] else epochs.epoch_at(offset)
 
     return epoch_at
-
-
-@contextmanager
-def _closing(file: DiskFile) -> Iterator[DiskFile]:
-    try:
-        yield file
-    finally:
-        file.close()
 
 
 async def _no_copies(offsets: range) -> AsyncIterator[range]:

@@ -2,6 +2,9 @@
 
 The operations on a log are in higher modules: `log_append`, `log_lookup`, `log_truncation`, `log_maintenance`,
 `compaction`. They read these fields and change them only through the methods here, which keep them consistent.
+
+A log is *fenced*, or offline, after an I/O error. `compaction` defines *dirty*, *supersede* and *purge*, and
+`segment_name` defines *sequence* and *void*.
 """
 
 from bisect import bisect_right
@@ -104,7 +107,7 @@ class LogState:
         self.log_end_offset = segments[-1].end_offset
         self.first_dirty_offset = first_dirty_offset
         """Compaction has processed everything before it."""
-        self._purged_offset = purged_offset
+        self._purged_offset = purged_offset  # It never falls, and is at most `purged_offset`.
         self.superseding_end = superseding_end
         """The end of the records for which compaction may have removed older ones, here or in the log that was copied.
         They are of this leader epoch or of earlier ones. A partial copy ends before it.
@@ -114,7 +117,7 @@ class LogState:
         watermark has confirmed one since.
         """
         self.purges = 0
-        """The number of times that compaction has removed some since the log was opened."""
+        """The number of times that compaction has purged tombstones or markers since the log was opened."""
         self.flush_state = FlushState(files, segments, synced_offset)
         self.epochs = epochs
         self.producers = producers
@@ -125,7 +128,7 @@ class LogState:
         """The last wall-clock time that was passed to this log."""
         self.offline: LogOfflineError | None = None
         """The error that fenced the log. It stays until the log is opened again (KAFKA-10778)."""
-        self._published: PublishedOffsets | None = None
+        self._published: PublishedOffsets | None = None  # The `PartitionLog`, until the log is closed.
 
     def publish_offsets_to(self, published: PublishedOffsets) -> None:
         """Keep the offsets in `published` equal to those here."""

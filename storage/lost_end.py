@@ -10,6 +10,7 @@ stay until an operator removes them, or the log is deleted.
 import errno
 import re
 from collections.abc import Iterator
+from contextlib import closing
 
 from ottla.storage.disk import Disk, DiskFile, ReadAt
 from ottla.storage.segment_check import PAGE_BYTES, IntactBatch, SegmentCheck, Span
@@ -46,7 +47,7 @@ class LostEnd:
     def __init__(self, disk: Disk, folder: str) -> None:
         self._disk = disk
         self._folder = folder
-        self._names: dict[str, None] = {}
+        self._names: dict[str, None] = {}  # The `.lost-end` files. `offset` is the highest of their offsets.
         self.offset = 0
         """The log had synced records up to this offset; 0 if none are missing."""
         self.unsynced: dict[str, int] = {}
@@ -72,32 +73,23 @@ class LostEnd:
 
     def _copy(self, offset: int, sequence: int, suffix: str, source: DiskFile, position: int) -> str:
         name = f"{offset:020d}-{sequence:08d}{suffix}"
-        target = self._disk.open(f"{self._folder}/{name}", create=True)
-        try:
+        with closing(self._disk.open(f"{self._folder}/{name}", create=True)) as target:
             run_steps(copy_pages(source.read, position, source.size, target))
-        finally:
-            target.close()
         return name
 
     def unsynced_batches(self, name: str) -> Iterator[memoryview]:
         """Yield the intact batches after a hole."""
-        file = self._disk.open(f"{self._folder}/{name}")
-        try:
+        with closing(self._disk.open(f"{self._folder}/{name}")) as file:
             for result in SegmentCheck(file.read, Span(self.unsynced[name], None, 0, file.size, gaps=True)).results():
                 if isinstance(result, IntactBatch):
                     yield result.data
-        finally:
-            file.close()
 
     async def make_durable(self) -> None:
         """Sync the copies, before the original bytes are removed."""
         for name in [*self._names, *self.unsynced]:
-            if name in self._names or name in self.unsynced:
-                file = self._disk.open(f"{self._folder}/{name}")
-                try:
+            if name in self._names or name in self.unsynced:  # It may have been renamed during an earlier sync.
+                with closing(self._disk.open(f"{self._folder}/{name}")) as file:
                     await self._disk.sync([file])
-                finally:
-                    file.close()
 
     def forget(self) -> None:
         """Record that nothing is missing any more; durable with the log's next sync."""

@@ -46,7 +46,7 @@ class ReplacedLogs:
         self._stray_logs = stray_logs
         self.logs: list[ReplacedLog] = []
         """Oldest first. A partition has several if a finished copy was damaged before it could be verified."""
-        self._opened: dict[ReplacedLog, PartitionLog] = {}
+        self._opened: dict[ReplacedLog, PartitionLog] = {}  # A subset of `logs`. It changes only under `_lock`.
         self._lock = asyncio.Lock()
         for folder in directory.disk.list(""):
             self._add_folder(folder)

@@ -5,8 +5,9 @@ time and transaction indexes can be rebuilt from it. A segment goes through thes
 
 - *Active*: the last segment of its log. `append` extends the file and the indexes in memory. It does not sync.
   The log's checkpoint saves them (`indexes/active_index.py`), and after a crash `rescan` continues from there.
-- *Closed*: the log has rolled. `save_indexes` writes the side files, and `release_indexes` frees the memory of a
-  segment that nobody reads. A later read loads them again, or rebuilds them if they are missing or damaged.
+- *Closed*: the log has rolled. Its *side files* get its indexes and the producers as of its base offset.
+  `release_indexes` frees the memory of a segment that nobody reads. A later read loads the indexes again, or rebuilds
+  them if they are missing or damaged.
 - *Truncated*: `truncate` lowers `size` in memory, and the log continues in a new segment. So the first `size` bytes of
   a file never change, and threads can read them without a lock. Compaction and repairs also write new files.
 
@@ -161,17 +162,18 @@ class Segment:
         """The size of the offset index of a segment that grows. Each append reads it, so it is no property."""
         self.crc_total = 0
         """The sum of the CRCs of the batches that the index knows; negative while that is unknown."""
-        self._expected_sum: CrcSum | None = None
+        self._expected_sum: CrcSum | None = None  # What the checkpoint had, or `crc_sum` before the last check.
         self.written_crcs: OffsetIndex | None = None
         """The offset index that the checkpoint has for a segment that was not read yet, or is damaged."""
         self._interval = interval
-        self._indexed_position = 0
+        self._indexed_position = 0  # That of the offset index's last entry, or 0.
         self._index: OffsetIndex | None = OffsetIndex(self.base_offset)
+        """None while it is released, and so is `_times`."""
         self._times: TimeIndex | None = TimeIndex(self.base_offset)
         self.has_transactions = False
-        self._transactions: TransactionIndex | None = None
+        self._transactions: TransactionIndex | None = None  # None without transactions, and while it is released.
         self._cursors: dict[int, tuple[int, int | None]] = {}
-        """Where reads have ended: offset -> (position, the sum there if it is known)."""
+        """Where reads have ended: offset -> (position, the sum there if it is known). A truncation clears it."""
 
     @property
     def path(self) -> str:
@@ -259,7 +261,9 @@ class Segment:
             self.max_timestamp_offset = base
         epoch, crc = _epoch_and_crc_in(data, at)
         distance = position - self._indexed_position
-        if base != self.end_offset or (distance >= self._interval if position else self.name.gaps):
+        # The first batch gets an entry only in a segment with gaps (`OffsetIndex.knows_gaps`).
+        is_due = distance >= self._interval if position else self.name.gaps
+        if base != self.end_offset or is_due:
             self._indexed_position = position
             self.index.append(base, position, crc, self.crc_total)
             self.index_bytes += OFFSET_ENTRY_BYTES
@@ -363,7 +367,8 @@ class Segment:
         crcs = [] if index is None else index.crcs_around(position, end)
         # An earlier entry ties the batches to this log, too. Known damage at the start explains another first CRC.
         has_entry = crcs and crcs[0][0] <= position and crcs[0][1] != UNKNOWN_CRC
-        return Crcs(crcs, None if has_entry or (self.damage and not self.damage[0].position) else self.fingerprint)
+        starts_damaged = self.damage and not self.damage[0].position
+        return Crcs(crcs, None if has_entry or starts_damaged else self.fingerprint)
 
     def _from_cache(self, reads: DiskReads, key: Hashable, job: Callable[[ReadAt], T]) -> T:
         try:

@@ -181,7 +181,7 @@ class SegmentCheck:
         self._read = read
         self._span = span
         self._chunk_bytes = chunk_bytes
-        self._chunk, self._origin = memoryview(b""), 0
+        self._chunk, self._origin = memoryview(b""), 0  # The last read: the file's bytes from `_origin` on.
         self._unreadable_before = 0
         """A read up to this position has failed. So nothing is read ahead there."""
 
@@ -200,10 +200,12 @@ class SegmentCheck:
 
     def _without_replaced(self, index: OffsetIndex) -> CheckResults:
         """Hold batches back until damage, or an index entry that matches, separates them from any replaced batch."""
-        span, held, is_replaced = self._span, deque[IntactBatch](), False
+        span, held = self._span, deque[IntactBatch]()
+        is_replaced = False  # Whether a batch since `done` was replaced, so that all of `held` is damaged.
         done = span.start_offset, span.position  # Where the yielded results end.
         first_crc = UNKNOWN_CRC if span.fingerprint is None else span.fingerprint.first_crc
-        has_other_sum, reached = False, done
+        reached = done  # Where the checked results end.
+        has_other_sum = False  # Whether the batches from the last index entry on miss the next known sum.
         for result in self._batches():
             if result is None:
                 yield None
@@ -295,7 +297,7 @@ class SegmentCheck:
     def _batches(self) -> CheckResults:
         span = self._span
         before = place = _Place(span.position, span.start_offset, UNDEFINED_EPOCH)
-        previous: IntactBatch | None = None
+        previous: IntactBatch | None = None  # It fits at `before`, ends at `place`, and is not yielded yet.
         while place.offset != span.end_offset and (place.position < span.stop or span.end_offset is not None):
             batch = self._batch_at(place.position)
             if isinstance(batch, IntactBatch) and self._fits(batch, place):

@@ -1,6 +1,10 @@
 """Creates, finds, opens and removes the segment files in a log's folder.
 
-All other modules get segments here and read them through `Segment.file`.
+All other modules get segments here and read them through `Segment.file`. The names of the files decide a segment's
+state (`segment_name`):
+
+- *Provisional*: the segments before it are not durable yet. To *publish* it is to give it its final name.
+- *Void*: a newer segment's name has taken it out of the log. Its files must stay until that name is durable.
 """
 
 from functools import partial
@@ -19,9 +23,7 @@ REWRITTEN_FILE = "compacted.partial"
 
 
 class SegmentFiles:
-    """Creates, finds, opens and removes the segments of one log. `interval` is always the log's
-    `index_interval_bytes`.
-    """
+    """The segment files of one log. `interval` is always the log's `index_interval_bytes`."""
 
     __slots__ = ("_void", "disk", "folder", "lost_end")
 
@@ -29,7 +31,7 @@ class SegmentFiles:
         self.disk = disk
         self.folder = folder
         self.lost_end = LostEnd(disk, folder)
-        self._void: list[SegmentName] = []
+        self._void: list[SegmentName] = []  # In the order in which they became void; none is in the log.
 
     def names(self) -> list[SegmentName]:
         """Return the names of all segments in the folder, including those that are no longer part of the log."""

@@ -2,14 +2,15 @@
 
     <base offset, 20 digits>-<sequence, 8>-<revision, 4>[-reset][-gaps].log[.new]
 
-- *sequence* counts all segments that the log ever had. A segment makes void everything that segments of smaller
-  sequence have at or after its base offset; a `reset` segment makes all of them void. A truncation only begins a new
-  segment at its offset: it becomes durable with one file name, and nothing is destroyed before that.
+- *sequence* counts all segments that the log ever had. A segment makes *void*, that is no part of the log, everything
+  that segments of smaller sequence have at or after its base offset; a `reset` segment makes all of them void. A
+  truncation only begins a new segment: it becomes durable with one file name, and nothing is destroyed before that.
 - *revision* counts rewrites by compaction or repair: the highest one of a (base, sequence) is valid.
 - `gaps`: offsets may be missing between batches because of compaction. Otherwise a missing offset is damage (the base
   offset is outside a batch's CRC).
-- `.new`: the segments before it are not known to be synced to their end. No record in it was acknowledged, so it may be
-  dropped if the segment before it has lost its tail. Without `.new`, a missing tail is damage.
+- `.new`, or *provisional*: the segments before it are not known to be synced to their end. No record in it was
+  acknowledged, so it may be dropped if the segment before it has lost its tail. Once it is *published*, that is renamed
+  without `.new`, a missing tail is damage.
 """
 
 import re

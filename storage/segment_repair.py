@@ -21,14 +21,14 @@ class RepairedFile:
 
     def __init__(self, file: DiskFile, base_offset: int) -> None:
         self._file = file
-        self._end_offset = base_offset
-        self._epoch = UNDEFINED_EPOCH
+        self._end_offset = base_offset  # That of what was written. It only grows.
+        self._epoch = UNDEFINED_EPOCH  # The leader epoch of the last valid batch. It never falls.
         self._copied_epochs: dict[int, range] = {}
         """The offsets that the copies have in each leader epoch."""
         self.has_gaps = False
         self.invalid_bytes = 0
         """The size of what `keep_damaged` has written."""
-        self._crc_total = 0
+        self._crc_total = 0  # The sum of the valid batches, without placeholders.
 
     @property
     def crc_sum(self) -> CrcSum:

@@ -20,7 +20,7 @@ class SpareDescriptor:
     def __init__(self, root_fd: int, threads: SyncThreads) -> None:
         self._root_fd = root_fd
         self._threads = threads
-        self._fd: int | None = os.dup(root_fd)
+        self._fd: int | None = os.dup(root_fd)  # Of the root or the last synced folder; None after a failed exchange.
         self._lock = asyncio.Lock()
 
     async def sync_folder(self, path: str) -> None:

@@ -53,7 +53,7 @@ class StrayLogs:
     def __init__(self, directory: LogDirectory) -> None:
         self._directory = directory
         self._disk = directory.disk
-        self._known: dict[str, StrayLog] | None = None
+        self._known: dict[str, StrayLog] | None = None  # By folder; None until the disk was read.
         self._lock = asyncio.Lock()
         # A copy may take minutes, in which the stray logs can still be listed.
         self._copy_lock = asyncio.Lock()

@@ -14,10 +14,10 @@ class SyncThreads:
     """At most `max_threads` threads, which start when they are needed. It belongs to one event loop."""
 
     def __init__(self, max_threads: int) -> None:
-        self._max_threads = max_threads
+        self._max_threads = max_threads  # 0 after `close`.
         self._threads: list[Thread] = []
-        self._queue: SimpleQueue[tuple[_JobBatch, Job] | None] = SimpleQueue()
-        self._pending = 0
+        self._queue: SimpleQueue[tuple[_JobBatch, Job] | None] = SimpleQueue()  # None ends a thread.
+        self._pending = 0  # The jobs of all running calls of `run_jobs`. Only the event loop changes it.
 
     async def run_jobs(self, jobs: Sequence[Job]) -> None:
         """Run all jobs; waits for every one, even if cancelled, and then raises the first error."""
@@ -62,7 +62,7 @@ class _JobBatch:
         self._loop = loop
         self._unfinished = list(range(jobs))
         """Each job pops a number when it ends. `pop` is atomic, so exactly one job gets 0, and it is the last."""
-        self._is_over = not jobs
+        self._is_over = not jobs  # Only the event loop sets it, after the last job.
         self._waiter: asyncio.Future[None] | None = None
 
     def work(self, job: Callable[[], None]) -> None:

@@ -43,7 +43,7 @@ class _LoopRounds:
     """
 
     def __init__(self) -> None:
-        self._is_taken = False
+        self._is_taken = False  # Whether a call of `_wake_next` is scheduled. If not, nobody waits.
         self._waiting: deque[asyncio.Future[None]] = deque()
 
     async def next(self) -> None:
@@ -71,17 +71,13 @@ class _LoopRounds:
 _rounds: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopRounds] = WeakKeyDictionary()
 
 
-def _rounds_of_this_loop() -> _LoopRounds:
+async def yield_to_loop() -> None:
+    """Yield to the event loop. Call this after some milliseconds of work that is not finished."""
     loop = asyncio.get_running_loop()
     rounds = _rounds.get(loop)
     if rounds is None:
         rounds = _rounds[loop] = _LoopRounds()
-    return rounds
-
-
-async def yield_to_loop() -> None:
-    """Yield to the event loop. Call this after some milliseconds of work that is not finished."""
-    await _rounds_of_this_loop().next()
+    await rounds.next()
 
 
 def run_steps(steps: Steps[T]) -> T:

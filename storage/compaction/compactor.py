@@ -64,8 +64,8 @@ class Compactor:
         self.maintenance = maintenance
         self.lock = asyncio.Lock()
         """Held while segments are rewritten, also by a repair."""
-        self._stopped = False
-        self._unreadable: set[int] = set()  # Batches that could not be decoded.
+        self._stopped = False  # Set once, when the log is closed.
+        self._unreadable: set[int] = set()  # The base offsets of the undecodable batches that were reported.
 
     async def compact_log(
         self, end_offset: int, now_ms: int, removes: Removable, limits: CompactionLimits
@@ -143,13 +143,15 @@ class _Run:
         self._compactor = compactor
         self._log = compactor.log
         self._remaining = segments
+        """The segments that this pass has yet to rewrite. The run ends if one leaves the log."""
         self._originals = frozenset(segments)
+        """Only these count in the result, not what the first pass has made of them."""
         self._now_ms = now_ms
         self._removes = removes
         self._limits = limits
         self._begun_before: dict[int, frozenset[int]] = {}
         """`SegmentSource.begun_before` by base offset, as of the start of the run."""
-        self._truncations = self._log.truncations
+        self._truncations = self._log.truncations  # That of the log when the run began. The run ends if it changes.
         self._segments_done = self._bytes_before = self._bytes_after = 0
 
     async def compact(self) -> CompactionResult:
@@ -248,7 +250,7 @@ class _Run:
         except FileNotFoundError as error:
             raise SegmentDamagedError(f"{segment.path} was removed", segment.base_offset) from error
         try:
-            span = segment.span(self._log.epochs.merged(()).epoch_at)
+            span = segment.span(self._log.epochs.copy().epoch_at)
             yield SegmentSource(segment, file, span, aborted, self._begun_before[segment.base_offset])
         finally:
             file.close()

@@ -25,14 +25,14 @@ def _zeros(count: int) -> "memoryview[int]":
 class LatestOffsets:
     """Records the last offset of each key from `start` on, in a table for the keys of at most `offsets` records."""
 
-    __slots__ = ("_capacity", "_first", "_keys", "_mask", "_offsets", "_second", "end_offset")
+    __slots__ = ("_capacity", "_first_hashes", "_keys", "_mask", "_offsets", "_second_hashes", "end_offset")
 
     def __init__(self, start: int, offsets: int) -> None:
         self._capacity = max(1, min(offsets, KEYS_MAX))
         slots = 1 << (self._capacity * 4 // 3).bit_length()
         self._mask = slots - 1
-        self._keys = 0
-        self._first, self._second = _zeros(slots), _zeros(slots)
+        self._keys = 0  # The slots in use; at most `_capacity`.
+        self._first_hashes, self._second_hashes = _zeros(slots), _zeros(slots)
         self._offsets = _zeros(slots)  # Stored plus one: 0 is an empty slot.
         self.end_offset = start
         """Everything before this offset was processed."""
@@ -42,7 +42,7 @@ class LatestOffsets:
 
         Raises the errors of decoding.
         """
-        entries = array("q")
+        entries = array("q")  # Three numbers for each key: its two hashes, and its offset plus one.
         if not header.is_control:
             data = decompress(codec(header.compression), memoryview(batch)[HEADER_BYTES:])
             add = entries.append
@@ -68,10 +68,12 @@ class LatestOffsets:
         self.end_offset = header.next_offset
 
     def _put(self, entries: "array[int]") -> Steps[None]:
-        for count, (first, second, offset) in enumerate(zip(*[iter(entries)] * 3, strict=True), 1):
+        numbers = iter(entries)
+        triples = zip(numbers, numbers, numbers, strict=True)
+        for count, (first, second, offset) in enumerate(triples, 1):
             slot = self._slot(first, second)
             if not self._offsets[slot]:
-                self._first[slot], self._second[slot] = first, second
+                self._first_hashes[slot], self._second_hashes[slot] = first, second
                 self._keys += 1
             self._offsets[slot] = offset
             if not count % RECORDS_PER_STEP:
@@ -81,11 +83,11 @@ class LatestOffsets:
         """Return the slot of a key, or the empty slot for it; at least a quarter of the slots is always empty."""
         offsets, mask = self._offsets, self._mask
         slot, stride = first & mask, second | 1
-        while offsets[slot] and (self._first[slot] != first or self._second[slot] != second):
+        while offsets[slot] and (self._first_hashes[slot] != first or self._second_hashes[slot] != second):
             slot = (slot + stride) & mask
         return slot
 
-    def supersede(self, offset: int, key: bytes | None) -> bool:
+    def is_superseded(self, offset: int, key: bytes | None) -> bool:
         """Return whether a later record has the same key. A record without a key always counts as superseded."""
         if key is None:
             return offset < self.end_offset

@@ -85,12 +85,12 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
         return batch
     packed = memoryview(batch)[HEADER_BYTES:]
     data = decompress(codec(header.compression), packed)
-    overdue = rules.may_purge(header)
+    purges_tombstones = rules.may_purge(header)
     retained, count, newest, tombstones, position = bytearray(), 0, NO_TIMESTAMP, False, 0
-    supersede = rules.latest.supersede
+    is_superseded = rules.latest.is_superseded
     records = enumerate(keyed_records(header, data, check_offsets=True), 1)
     for number, (offset, key, has_value, timestamp_ms, end) in records:
-        if (has_value or not overdue) and not supersede(offset, key):
+        if (has_value or not purges_tombstones) and not is_superseded(offset, key):
             retained += data[position:end]
             count += 1
             if timestamp_ms > newest:

@@ -87,7 +87,7 @@ class Copying:
     """Copies the kept records of one segment to another; the first `unchanged` bytes are copied as they are."""
 
     def __init__(self, source: SegmentSource, unchanged: int, rules: Rules, target: Segment) -> None:
-        self._batches = source.batches()
+        self._batches = source.batches()  # Each `part` continues where the last one has stopped.
         self._unchanged = unchanged
         self._rules = rules
         self._target = target

@@ -1,6 +1,9 @@
 """The index files of a segment. They can be rebuilt from its data, so a damaged one counts as missing.
 
-`stem` is always the path of the files without their suffix.
+`stem` is always the path of the files without their suffix. The payloads of the two that every segment has:
+
+    .index        the segment's size 8 | its end offset 8 | entries
+    .timeindex    the time of its last append 8 | entries
 """
 
 from typing import NamedTuple
@@ -72,23 +75,24 @@ async def save(disk: Disk, stem: str, indexes: SavedIndexes) -> None:
 def load(disk: Disk, stem: str, base_offset: int) -> SavedIndexes | None:
     """Read the files; None if one is missing or damaged."""
     try:
-        offsets, times = checkpoint.read(disk, f"{stem}.index"), checkpoint.read(disk, f"{stem}.timeindex")
-        if offsets is None or times is None or len(offsets[1]) < 16 or len(times[1]) < 8:
+        version, offsets = checkpoint.read(disk, f"{stem}.index") or (None, b"")
+        times_version, times = checkpoint.read(disk, f"{stem}.timeindex") or (None, b"")
+        if len(offsets) < 16 or len(times) < 8:
             return None
-        size = int.from_bytes(offsets[1][:8], "big")
-        transactions = load_transactions(disk, stem, size) if offsets[0] == WITH_TRANSACTIONS else None
-        if times[0] != INDEX_VERSION or not (offsets[0] == INDEX_VERSION or transactions):
+        size = int.from_bytes(offsets[:8], "big")
+        transactions = load_transactions(disk, stem, size) if version == WITH_TRANSACTIONS else None
+        if times_version != INDEX_VERSION or not (version == INDEX_VERSION or transactions):
             return None
         crcs = _read_crcs(disk, stem)
-        if crcs is not None and crcs.offsets != offsets[1]:
+        if crcs is not None and crcs.offsets != offsets:
             # The index was replaced, but not its CRCs.
             crcs = None
         return SavedIndexes(
             size,
-            int.from_bytes(offsets[1][8:16], "big"),
-            int.from_bytes(times[1][:8], "big"),
-            OffsetIndex.decode(base_offset, offsets[1][16:], size, None if crcs is None else crcs.crcs),
-            TimeIndex.decode(base_offset, times[1][8:]),
+            int.from_bytes(offsets[8:16], "big"),
+            int.from_bytes(times[:8], "big"),
+            OffsetIndex.decode(base_offset, offsets[16:], size, None if crcs is None else crcs.crcs),
+            TimeIndex.decode(base_offset, times[8:]),
             transactions,
             None if crcs is None else crcs.crc_sum,
         )

@@ -47,6 +47,7 @@ class OffsetIndex:
 
     def __init__(self, base_offset: int) -> None:
         self.base_offset = base_offset
+        # Four columns of the same length. The offsets are relative to `base_offset`.
         self._offsets = array("I")
         self._positions = array("I")
         self._crcs = array("I")
@@ -76,8 +77,7 @@ class OffsetIndex:
         """Return (offset, position) of the last indexed batch that begins at or before `offset`; (base offset, 0) if
         none.
         """
-        relative = offset - self.base_offset
-        index = bisect_right(self._offsets, relative) if relative >= 0 else 0
+        index = bisect_right(self._offsets, offset - self.base_offset)
         if not index:
             return self.base_offset, 0
         return self._offsets[index - 1] + self.base_offset, self._positions[index - 1]
@@ -130,8 +130,7 @@ class OffsetIndex:
 
     def truncate(self, offset: int) -> None:
         """Remove the entries of batches that begin at or after `offset`."""
-        relative = offset - self.base_offset
-        keep = bisect_right(self._offsets, relative - 1) if relative > 0 else 0
+        keep = bisect_left(self._offsets, offset - self.base_offset)
         del self._offsets[keep:], self._positions[keep:], self._crcs[keep:], self._sums[keep:]
 
     def encode(self) -> bytes:

@@ -3,10 +3,15 @@
 An entry (t, o) means that `t` is the largest timestamp up to the batch at `o`, and that this batch has it. So all
 batches before that one have only smaller timestamps. The index has the largest timestamp up to each batch of the offset
 index.
+
+A segment may have 260,000 entries, so they are encoded by columns of four-byte *words*. Each entry has three:
+
+    words[0::3]               words[1::3]              words[2::3]
+    timestamp's high half  |  timestamp's low half  |  relative offset
 """
 
 from array import array
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.indexes.offset_index import big_endian, is_increasing
@@ -22,7 +27,7 @@ class TimeIndex:
     def __init__(self, base_offset: int) -> None:
         self.base_offset = base_offset
         self._timestamps = array("q")
-        self._offsets = array("I")
+        self._offsets = array("I")  # Relative to `base_offset`; one for each timestamp.
 
     def __len__(self) -> int:
         return len(self._timestamps)
@@ -58,20 +63,17 @@ class TimeIndex:
 
     def largest_before(self, end_offset: int) -> tuple[int, int] | None:
         """Return (timestamp, offset) of the last entry whose batch begins before `end_offset`."""
-        relative = end_offset - self.base_offset
-        index = bisect_right(self._offsets, relative - 1) if relative > 0 else 0
+        index = bisect_left(self._offsets, end_offset - self.base_offset)
         return self.entry(index - 1) if index else None
 
     def truncate(self, offset: int) -> None:
         """Remove the entries of batches that begin at or after `offset`."""
-        relative = offset - self.base_offset
-        keep = bisect_right(self._offsets, relative - 1) if relative > 0 else 0
+        keep = bisect_left(self._offsets, offset - self.base_offset)
         del self._offsets[keep:], self._timestamps[keep:]
 
     def encode(self, start_offset: int = 0) -> bytes:
         """Encode the entries from an offset on in Kafka's format, big-endian."""
         first = bisect_left(self._offsets, start_offset - self.base_offset)
-        # A segment may have 260,000 entries, so whole columns of four bytes are copied.
         halves = array("I", big_endian(self._timestamps[first:]).tobytes())
         words = array("I", bytes((len(self) - first) * ENTRY_BYTES))
         words[0::3], words[1::3], words[2::3] = halves[0::2], halves[1::2], big_endian(self._offsets[first:])

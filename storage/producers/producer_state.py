@@ -32,6 +32,7 @@ PRODUCERS_MAX = 100_000
 SEQUENCE_MAX = 2**31 - 1
 VERSION = 2
 """The version of new snapshots. Each contains one of version 1, which lacks transactions and is also read alone."""
+_VERSION_1 = b"\x01"
 MANY_ROWS = b"\xdd"
 """The first byte of a msgpack array with a four-byte length."""
 
@@ -88,7 +89,8 @@ def advance_sequence(sequence: int, steps: int) -> int:
 
 
 def _is_before(sequence: int, other: int) -> bool:
-    return 0 < (other - sequence) & SEQUENCE_MAX <= SEQUENCE_MAX // 2
+    steps_to_other = (other - sequence) & SEQUENCE_MAX
+    return 0 < steps_to_other <= SEQUENCE_MAX // 2
 
 
 class ProducerStates:
@@ -97,9 +99,9 @@ class ProducerStates:
     __slots__ = ("_entries", "_rejected_producers", "_requests", "skipped", "transactions")
 
     def __init__(self) -> None:
-        self._entries: dict[int, ProducerEntry] = {}
-        # Unknown producers that were refused once: epoch and sequence.
+        self._entries: dict[int, ProducerEntry] = {}  # By producer id, without requests.
         self._rejected_producers: dict[int, tuple[int, int]] = {}
+        """The epoch and the lowest sequence with which an unknown producer was refused. It is not stored."""
         self._requests = RequestTable()
         self.transactions = OpenTransactions()
         """The producer of an open transaction always has an entry."""
@@ -317,10 +319,11 @@ class ProducerStates:
             formats.PRODUCER_STATE.check(data[1], "a snapshot of producers")
         states = cls()
         markers: dict[int, MarkerMetadata] = {}
-        if data[1:2] != b"\x01":
+        if data[1:2] != _VERSION_1:
             _, data, markers, states.transactions.first_offsets = _transactions_decoder.decode(data)
             states.transactions.last_restored_marker = max((marker.offset for marker in markers.values()), default=-1)
         if data[2:3] == MANY_ROWS:
+            # The bytes 3 to 6 count the rows. The requests are cut off, so that only the others are decoded.
             requests = memoryview(data)[rows_at_end(data) :]
             states._requests.load_rows(requests)
             others = int.from_bytes(data[3:7]) - len(states._requests)
@@ -342,7 +345,7 @@ def open_transactions_in(snapshot: bytes) -> dict[int, int]:
     """Return the first offsets of a snapshot's open transactions. Raises as `ProducerStates.decode`."""
     if len(snapshot) > 1:
         formats.PRODUCER_STATE.check(snapshot[1], "a snapshot of producers")
-    return {} if snapshot[1:2] == b"\x01" else _transactions_decoder.decode(snapshot)[3]
+    return {} if snapshot[1:2] == _VERSION_1 else _transactions_decoder.decode(snapshot)[3]
 
 
 def _batch_of(request: RequestEntry) -> BatchMetadata:

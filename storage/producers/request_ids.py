@@ -29,6 +29,7 @@ BLOCK_MS = KEPT_MS // 5
 # A row of ProducerStates.encode as valid msgpack, with all numbers in full width: producer id, epoch 0, time, and one
 # batch: first sequence 0, last sequence, first offset, last offset.
 _ROW = Struct(">2sQ2sq4sIsQsQ")
+_ID, _APPEND_MS, _FIRST_OFFSET, _LAST_OFFSET = 1, 3, 7, 9  # The places in an unpacked row.
 # Of a batch's header: the length after the first 12 bytes, the magic number and the producer id.
 _HEADER = Struct(">8xi4xb26xq")
 
@@ -67,17 +68,17 @@ class _Block:
         # The order of the encoded rows is that of their ids.
         self.rows = b"".join(sorted(rows))
         unpacked = list(_ROW.iter_unpack(self.rows))
-        self._ids = array("Q", [row[1] for row in unpacked])
-        self.last_ms = max(row[3] for row in unpacked)
-        self.first_offset = min(row[7] for row in unpacked)
-        self.last_offset = max(row[9] for row in unpacked)
+        self._ids = array("Q", [row[_ID] for row in unpacked])  # Sorted: the id of each row.
+        self.last_ms = max(row[_APPEND_MS] for row in unpacked)
+        self.first_offset = min(row[_FIRST_OFFSET] for row in unpacked)
+        self.last_offset = max(row[_LAST_OFFSET] for row in unpacked)
 
     def __len__(self) -> int:
         return len(self._ids)
 
     def __iter__(self) -> Iterator[tuple[int, RequestEntry]]:
         for row in _ROW.iter_unpack(self.rows):
-            yield row[1], RequestEntry(row[7], row[9], row[3])
+            yield row[_ID], RequestEntry(row[_FIRST_OFFSET], row[_LAST_OFFSET], row[_APPEND_MS])
 
     def get(self, request: int) -> RequestEntry | None:
         """Return a request, or None."""
@@ -85,7 +86,7 @@ class _Block:
         if place == len(self._ids) or self._ids[place] != request:
             return None
         row = _ROW.unpack_from(self.rows, place * _ROW.size)
-        return RequestEntry(row[7], row[9], row[3])
+        return RequestEntry(row[_FIRST_OFFSET], row[_LAST_OFFSET], row[_APPEND_MS])
 
 
 class RequestTable:
@@ -96,9 +97,9 @@ class RequestTable:
     __slots__ = ("_blocks", "_newest", "_since_ms")
 
     def __init__(self) -> None:
-        self._blocks: deque[_Block] = deque()
-        self._newest: dict[int, RequestEntry] = {}
-        self._since_ms = 0
+        self._blocks: deque[_Block] = deque()  # Oldest first. A block never changes, so copies of the table share it.
+        self._newest: dict[int, RequestEntry] = {}  # The requests that are in no block yet.
+        self._since_ms = 0  # When the first of `_newest` was appended.
 
     def __len__(self) -> int:
         return sum(map(len, self._blocks)) + len(self._newest)
@@ -182,7 +183,7 @@ class RequestTable:
         for start in range(0, whole, size):
             self._blocks.append(_Block(_split(rows[start : start + size])))
         for row in _ROW.iter_unpack(rows[whole:]):
-            self.add(row[1], RequestEntry(row[7], row[9], row[3]))
+            self.add(row[_ID], RequestEntry(row[_FIRST_OFFSET], row[_LAST_OFFSET], row[_APPEND_MS]))
 
     def encode(self) -> bytes:
         """Encode all requests as consecutive rows of `ProducerStates.encode`."""

@@ -30,12 +30,12 @@ def test_only_the_last_record_of_each_key_is_kept(batches: list[list[bytes | Non
     assert latest.end_offset == offset == 5 + count
     for key, last in model.items():
         if key is None:
-            assert latest.supersede(last, None)
+            assert latest.is_superseded(last, None)
         else:
-            assert not latest.supersede(last, key)
-            assert latest.supersede(last - 1, key)
-    assert not latest.supersede(offset, None)
-    assert not latest.supersede(0, b"never seen")
+            assert not latest.is_superseded(last, key)
+            assert latest.is_superseded(last - 1, key)
+    assert not latest.is_superseded(offset, None)
+    assert not latest.is_superseded(0, b"never seen")
 
 
 def test_a_batch_whose_keys_do_not_fit_is_left_for_the_next_run(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -45,7 +45,7 @@ def test_a_batch_whose_keys_do_not_fit_is_left_for_the_next_run(monkeypatch: pyt
     assert run_steps(latest.note(parse_header(first), first))
     assert not run_steps(latest.note(parse_header(second), second))
     assert latest.end_offset == 2
-    assert not latest.supersede(1, b"b")
+    assert not latest.is_superseded(1, b"b")
 
 
 def test_a_batch_that_never_fits_does_not_stop_compaction(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -54,4 +54,4 @@ def test_a_batch_that_never_fits_does_not_stop_compaction(monkeypatch: pytest.Mo
     data = batch_of([b"a", b"b", b"c", b"d"], 0)
     assert run_steps(latest.note(parse_header(data), data))
     assert latest.end_offset == 4
-    assert not latest.supersede(-1, b"a")
+    assert not latest.is_superseded(-1, b"a")
