@@ -83,7 +83,8 @@ class RaftDriver:
         self._loop = asyncio.get_running_loop()
         self._config = config
         self._store = store
-        self._writer = StoreWriter(store, self._wake_up)
+        self._wake = asyncio.Event()
+        self._writer = StoreWriter(store, self._wake.set)
         self._transport = transport
         self._machine = machine
         self.on_leadership: Callbacks[LeadershipFact] = Callbacks()
@@ -99,21 +100,21 @@ class RaftDriver:
         self._snapshot_log_bytes = snapshot_log_bytes
         self._node = RaftNode(config, store.restored(), initial_membership, now_ms=self._now_ms(), rng=rng)
         self._inbox: deque[AnyMessage] = deque()
-        self._unreachable_peers: dict[int, None] = {}
-        self._wake = asyncio.Event()
-        self._stopping = False
-        self._stopped: str | None = None
-        # Messages that wait for the Persist with this sequence.
+        self._unreachable_peers: dict[int, None] = {}  # Hints that wait until the inbox is empty.
+        self._stopping = False  # Whether `stop` was called.
+        self._stopped: str | None = None  # Why `run_raft` has ended; None until then.
         self._after_persist: deque[tuple[int, tuple[AnyMessage, ...]]] = deque()
-        self._handed_sequence = 0
-        self._reported_sequence = 0
-        self._shortages = 0
+        """Messages that wait for the Persist with this sequence, in order. None is sent before that is reported."""
+        self._handed_sequence = 0  # That of the last Persist that the writer has got.
+        self._reported_sequence = 0  # The node knows that this Persist is durable. It is at most `_handed_sequence`.
+        self._shortages = 0  # The writer's `shortages` as of the last step.
         self._proposals = Proposals()
         self._reads = PendingReads()
         self._proposals_deadline_ms: int | None = None
+        """When the proposals of a lost leadership fail; None on a leader."""
         self._avoided: Container[int] = ()
         self._bytes_since_snapshot = 0
-        self._membership: Membership | None = None
+        self._membership: Membership | None = None  # The last one that `on_membership` has reported.
         self.dropped_messages = 0
         """The number of messages that arrived when the inbox was full."""
 
@@ -419,6 +420,3 @@ class RaftDriver:
 
     def _now_ms(self) -> int:
         return int(self._loop.time() * 1000)
-
-    def _wake_up(self) -> None:
-        self._wake.set()

@@ -40,7 +40,7 @@ class HealthWatch:
         self._informed: set[int] = set()
         """The brokers that were sent the present degradations."""
         self._next_judgement_ms = self._next_transfer_ms = 0
-        self._moved_for = HEALTHY, EMPTY_IMAGE
+        self._moved_for = HEALTHY, EMPTY_IMAGE  # The inputs of the last `must_move_leaders`.
 
     def take_over(self) -> None:
         """Start with what the previous controller knew, so that no leadership returns to a degraded broker."""

@@ -51,7 +51,7 @@ class MetadataCache:
         self.image = image
         self.on_change: Callbacks[MetadataImage, MetadataImage] = Callbacks()
         self.on_entries: Callbacks[MetadataImage, MetadataImage, Sequence[AppliedEntry]] = Callbacks()
-        self._waiters: list[tuple[int, asyncio.Future[None]]] = []
+        self._waiters: list[tuple[int, asyncio.Future[None]]] = []  # Each offset is beyond the image.
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Apply committed entries and publish the new image."""

@@ -13,7 +13,7 @@ class Proposals:
     """The waiting proposals by log index. An entry that is applied at an index is ours only if its term matches."""
 
     def __init__(self) -> None:
-        self._pending: dict[int, tuple[int, asyncio.Future[int]]] = {}
+        self._pending: dict[int, tuple[int, asyncio.Future[int]]] = {}  # Index -> (our term, the waiter).
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -60,8 +60,8 @@ class PendingReads:
     """Linearizable reads: a majority confirms them first, then they wait until their index is applied."""
 
     def __init__(self) -> None:
-        self._unconfirmed: dict[int, asyncio.Future[int]] = {}
-        self._confirmed: list[tuple[int, asyncio.Future[int]]] = []
+        self._unconfirmed: dict[int, asyncio.Future[int]] = {}  # By read id. A read is here or in `_confirmed`.
+        self._confirmed: list[tuple[int, asyncio.Future[int]]] = []  # With the index that must be applied.
 
     def add_waiter(self, read_id: int) -> asyncio.Future[int]:
         """Return a future that completes when the state may be read, with the index that the read reflects."""

@@ -194,20 +194,21 @@ class QuorumController:
         self._disk = disk
         self._commits = commits
         self._pending: MetadataImage | None = None
-        self._proposed_offset = -1
+        """The image with all proposals. It is set exactly while this node is the active controller."""
+        self._proposed_offset = -1  # That of the last proposal, which may be from before the take-over.
         self._broker_offsets: dict[int, int] = {}
         """The offset of the last proposal since the take-over that has changed each broker."""
-        self._leader: int | None = None
-        self._suspects: set[int] = set()
+        self._leader: int | None = None  # The quorum's last known leader. It stays while there is none.
+        self._suspects: set[int] = set()  # The previous leader, from the election until the take-over.
         self._incarnation = incarnation
         self._deaths = BrokerDeaths()
-        self._unsettled: set[int] = set()
-        # Partition changes of these brokers that are proposed and may not be committed yet.
+        self._unsettled: set[int] = set()  # The brokers whose partition changes may not all be proposed yet.
         self._settling: deque[_Proposed] = deque()
+        """Their changes that are proposed and that nobody waits for yet, oldest first; at most ENTRIES_AHEAD."""
         self._presence = BrokerPresence()
         self._health = health
         self._clocks = BrokerClocks()
-        self._elected = asyncio.Event()
+        self._elected = asyncio.Event()  # Set while this node leads the quorum.
         self._wake = asyncio.Event()
         driver.on_leadership.add(self._leadership_changed)
 
@@ -442,7 +443,8 @@ class QuorumController:
             return
         if is_older_copy(old, request):
             log.warning("a broker runs on an older copy of its data directory: it must catch up", broker=old.node_id)
-        while NIL_ID != old.directory_id == request.directory_id and self._is_unfenced(old):
+        has_same_directory = old.directory_id != NIL_ID and old.directory_id == request.directory_id
+        while has_same_directory and self._is_unfenced(old):
             self._deaths.note_restart(old)
             self._wake.set()
             with suppress(TimeoutError):

@@ -61,9 +61,9 @@ class RaftStore:
         self._folder = folder
         self._log = log
         self._synced_end = synced_end.SyncedEnd(disk, folder)
-        self._hard_state = hard_state
-        self._snapshot = snapshot
-        self._receiving: tuple[SnapshotMeta, DiskFile] | None = None
+        self._hard_state = hard_state  # It changes only after the write is durable.
+        self._snapshot = snapshot  # The latest durable one. The log begins no later than right after it.
+        self._receiving: tuple[SnapshotMeta, DiskFile] | None = None  # The snapshot whose chunks are arriving.
         # Snapshots that were received completely and wait to be installed.
         self._received: dict[SnapshotMeta, DiskFile] = {}
 

@@ -24,15 +24,15 @@ class StoreWriter:
 
     def __init__(self, store: RaftStore, on_progress: Callable[[], None]) -> None:
         """`on_progress` is called when `persisted_sequence` or `shortages` has changed."""
-        self.persisted_sequence = 0
+        self.persisted_sequence = 0  # All Persists up to this one are durable.
         self.shortages = 0
         """The number of writes in a row that failed because the disk was full."""
-        self.saving_snapshot = False
+        self.saving_snapshot = False  # From `save_snapshot` until the log is compacted, or the disk was too full.
         self._store = store
         self._on_progress = on_progress
-        self._persists: deque[Persist] = deque()
-        self._compact_to: int | None = None
-        self._snapshot: tuple[SnapshotMeta, bytes, OnSnapshotSaved] | None = None
+        self._persists: deque[Persist] = deque()  # Queued, and not being written yet.
+        self._compact_to: int | None = None  # The log's new first index, once the snapshot is durable.
+        self._snapshot: tuple[SnapshotMeta, bytes, OnSnapshotSaved] | None = None  # Queued, and not being written yet.
         self._log_work = asyncio.Event()
         self._snapshot_work = asyncio.Event()
         self._stopping = False

@@ -119,7 +119,8 @@ def new_partition(draft: Draft, topic_id: UUID, number: int, replicas: tuple[int
     """Return a partition whose live replicas are in sync, the first healthy one as leader."""
     isr = tuple(replica for replica in replicas if replica in draft.eligible)
     assert isr, replicas
-    leader = min(isr, key=draft.health.affected().__contains__)
+    affected = draft.health.affected()
+    leader = next((replica for replica in isr if replica not in affected), isr[0])
     return PartitionRecord(topic_id=topic_id, partition=number, replicas=replicas, isr=isr, leader=leader)
 
 

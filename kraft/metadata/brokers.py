@@ -35,6 +35,7 @@ from ottla.kraft.metadata.safe_stop import StopFacts, stop_obstacle
 TOPICS_SHOWN_MAX = 3
 # The maximum number of partitions that one log entry changes when a broker is fenced or unfenced.
 MAX_PARTITIONS_PER_STEP = 500
+_Partitions = list[tuple[UUID, int, PartitionRegistration]]
 
 
 def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
@@ -182,7 +183,8 @@ def heartbeat(
         may_stop = _shut_down(draft, broker, brokers_applied)
     elif broker.fenced:
         if caught_up and not request.wants_fence and not broker.in_controlled_shutdown:
-            _unfence(draft, broker)
+            draft.emit(_change(broker, fenced=False))
+            update_partitions(draft, broker.node_id)
     elif request.wants_fence:
         draft.emit(_change(broker, fenced=True))
         update_partitions(draft, broker.node_id)
@@ -254,11 +256,6 @@ def _in_an_isr(draft: Draft, node_id: int) -> bool:
     return any(node_id in partition.isr for _, _, partition in draft.partitions())
 
 
-def _unfence(draft: Draft, broker: BrokerRegistration) -> None:
-    draft.emit(_change(broker, fenced=False))
-    update_partitions(draft, broker.node_id)
-
-
 def update_partitions(
     draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] = (), others: Collection[int] = ()
 ) -> LeadersRebalanced:
@@ -270,29 +267,28 @@ def update_partitions(
     entry, those in use get an entry of their own before the others, so that it is applied at once.
     `others` were fenced together with this broker.
     """
-    urgent, down = [], {node_id, *others}
     if node_id in draft.eligible:
-        affected = _partitions_where(draft, lambda partition: not partition.isr and node_id in partition.replicas)
-    else:
-        affected = _partitions_where(draft, lambda partition: partition.leader in down)
-        if len(affected) <= MAX_PARTITIONS_PER_STEP:
-            affected += _partitions_where(
-                draft, lambda partition: not down.isdisjoint(partition.isr) and partition.leader not in down
-            )
-        else:
-            urgent = [(topic_id, number, state) for topic_id, number, state in affected if (topic_id, number) in in_use]
-            affected = urgent or affected
+        waiting = _partitions_where(draft, lambda partition: not partition.isr and node_id in partition.replicas)
+        return _change_some(draft, waiting)
+    down = {node_id, *others}
+    led = _partitions_where(draft, lambda partition: partition.leader in down)
+    if len(led) <= MAX_PARTITIONS_PER_STEP:
+        followed = _partitions_where(draft, lambda state: not down.isdisjoint(state.isr) and state.leader not in down)
+        return _change_some(draft, led + followed)
+    urgent = [(topic_id, number, state) for topic_id, number, state in led if (topic_id, number) in in_use]
+    return _change_some(draft, urgent or led, more=bool(urgent))
+
+
+def _change_some(draft: Draft, partitions: _Partitions, *, more: bool = False) -> LeadersRebalanced:
     moved = 0
-    for topic_id, number, partition in affected:
+    for topic_id, number, partition in partitions:
         if moved == MAX_PARTITIONS_PER_STEP:
             return LeadersRebalanced(moved=moved, more=True)
         moved += draft.change(topic_id, number, partition) is not None
-    return LeadersRebalanced(moved=moved, more=bool(urgent))
+    return LeadersRebalanced(moved=moved, more=more)
 
 
-def _partitions_where(
-    draft: Draft, matches: Callable[[PartitionRegistration], bool]
-) -> list[tuple[UUID, int, PartitionRegistration]]:
+def _partitions_where(draft: Draft, matches: Callable[[PartitionRegistration], bool]) -> _Partitions:
     return [(topic_id, number, partition) for topic_id, number, partition in draft.partitions() if matches(partition)]
 
 

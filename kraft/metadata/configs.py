@@ -109,7 +109,8 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
     changed = {key: value for key, value in values.items() if old.get(key) != value}
     if DEFAULTS_KEY in changed:
         check_defaults(draft.image.metadata_level, changed[DEFAULTS_KEY])
-    if old.get(URL_KEY) and not changed.get(URL_KEY, old[URL_KEY]):
+    removes_store = old.get(URL_KEY) and URL_KEY in changed and not changed[URL_KEY]
+    if removes_store:
         check_store_is_unused(draft.image)
     for key, value in changed.items():
         draft.emit(Config(resource_type=resource.type, name=resource.name, key=key, value=value))

@@ -69,13 +69,14 @@ class MetadataDelta:
         self.changed_acls: dict[ResourcePattern, dict[AclEntry, None]] = {}
         self.changed_users: dict[str, dict[ScramMechanism, ScramCredential]] = {}
         self._remote_logs: dict[UUID, dict[int, RemoteLog]] = {}
+        """All remote logs of each topic in which one has changed."""
         self._last_restore_point = base.last_restore_point
         self._restore = base.restore
         self.decoy_key = base.decoy_key
         self.last_producer_ids = base.last_producer_ids
         self.unclean_elections = base.unclean_elections
         self.term_starts = base.term_starts
-        self._names: dict[str, UUID | None] = {}
+        self._names: dict[str, UUID | None] = {}  # The names of created topics, and of deleted ones with None.
 
     def replay_all(self, batch: Iterable[Record]) -> None:
         """Replay records in order."""
@@ -310,18 +311,14 @@ class MetadataDelta:
 
     def _config(self, record: r.Config) -> None:
         resource = ConfigResource(record.resource_type, record.name)
-        values = self.changed_configs.get(resource)
-        if values is None:
-            values = self.changed_configs[resource] = dict(self.base.config(resource))
+        values = _own_copy(self.base.configs, self.changed_configs, resource)
         if record.value is None:
             values.pop(record.key, None)
         else:
             values[record.key] = record.value
 
     def _client_quota(self, record: r.ClientQuota) -> None:
-        rates = self.changed_quotas.get(record.entity)
-        if rates is None:
-            rates = self.changed_quotas[record.entity] = dict(self.quotas(record.entity))
+        rates = _own_copy(self.base.quotas, self.changed_quotas, record.entity)
         if record.rate is None:
             rates.pop(record.key, None)
         else:

@@ -52,7 +52,7 @@ class Draft:
         self.next_offset = next_offset
         self.records: list[Record] = []
         self.delta = MetadataDelta(image)
-        self._eligible: frozenset[int] | None = None
+        self._eligible: frozenset[int] | None = None  # Caches, which `emit` clears when a record outdates them.
         self._facts: dict[UUID, Facts] = {}
 
     def emit(self, record: Record) -> None:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from ottla.common.hosts import Hosts
 from ottla.kraft.metadata.acls import Acls, iter_acls
@@ -295,21 +296,7 @@ def changed_configs(old: Configs, new: Configs) -> Mapping[ResourceType, Abstrac
 
 def _broker_records(image: MetadataImage) -> Iterator[Record]:
     for broker in image.brokers.values():
-        yield RegisterBroker(
-            node_id=broker.node_id,
-            broker_epoch=broker.broker_epoch,
-            incarnation=broker.incarnation,
-            listeners=dict(broker.listeners),
-            rack=broker.rack,
-            fenced=broker.fenced,
-            shutdown_offset=broker.shutdown_offset,
-            directory_id=broker.directory_id,
-            min_metadata_level=broker.min_metadata_level,
-            max_metadata_level=broker.max_metadata_level,
-            directory_starts=broker.directory_starts,
-            version=broker.version,
-            host=broker.host,
-        )
+        yield RegisterBroker(**asdict(broker) | {"listeners": dict(broker.listeners)})
 
 
 def _topic_records(image: MetadataImage) -> Iterator[Record]:
@@ -318,21 +305,7 @@ def _topic_records(image: MetadataImage) -> Iterator[Record]:
         if topic.original_partitions:
             yield TopicGrowth(topic_id=topic.topic_id, original_partitions=topic.original_partitions)
         for number, partition in topic.partitions.items():
-            yield PartitionRecord(
-                topic_id=topic.topic_id,
-                partition=number,
-                replicas=partition.replicas,
-                isr=partition.isr,
-                elr=partition.elr,
-                last_known_elr=partition.last_known_elr,
-                leader=partition.leader,
-                leader_epoch=partition.leader_epoch,
-                partition_epoch=partition.partition_epoch,
-                adding=partition.adding,
-                removing=partition.removing,
-                unclean_epoch=partition.unclean_epoch,
-                elr_epochs=partition.elr_epochs,
-            )
+            yield PartitionRecord(topic_id=topic.topic_id, partition=number, **asdict(partition))
         if topic.closure is not None:
             yield topic.closure
 

@@ -63,12 +63,11 @@ def discard_logs(draft: Draft, request: DiscardLogs) -> ControllerResult:
     discarded = []
     for topic_id, number, partition_epoch in request.partitions:
         partition = draft.find_partition(topic_id, number)
-        if (
-            partition
-            and request.node_id in partition.replicas
-            and partition.leader in draft.eligible - requested.emptied
-            and (partition_epoch == partition.partition_epoch or request.node_id not in partition.isr + partition.elr)
-        ):
+        if partition is None or request.node_id not in partition.replicas:
+            continue
+        has_other_leader = partition.leader in draft.eligible - requested.emptied
+        is_electable = request.node_id in partition.isr + partition.elr
+        if has_other_leader and (partition_epoch == partition.partition_epoch or not is_electable):
             draft.change(topic_id, number, partition, requested)
             discarded.append((topic_id, number))
     return draft.result(LogsDiscarded(partitions=tuple(discarded)))

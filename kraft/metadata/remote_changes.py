@@ -112,7 +112,7 @@ def check_store_is_unused(image: MetadataImage) -> None:
     """Raise InvalidConfigError if records are only in an object store."""
     for topic_id, logs in image.remote_logs.items():
         for number, log in logs.items():
-            if remote := [] if log.is_downloading else log.only_remote(log.freed_offset):
+            if not log.is_downloading and (remote := log.only_remote(log.freed_offset)):
                 name = image.topics_by_id[topic_id].name
                 raise InvalidConfigError(
                     f"{URL_KEY} cannot be unset: records of {name}-{number} before offset {remote[-1].stop} are only "

@@ -31,6 +31,7 @@ class Core:
         self.term, self.vote = _term_and_vote_of(restored, self.log)
         snapshot_index = restored.snapshot.index if restored.snapshot else 0
         self.commit_index = min(max(snapshot_index, restored.commit_index), self.log.last_index)
+        """It never falls. Invariant: applied_index <= handed_index <= commit_index <= log.last_index."""
         self.handed_index = snapshot_index
         """The last entry that a Ready has passed to the state machine."""
         self.applied_index = snapshot_index
@@ -49,7 +50,7 @@ class Core:
         self.now_ms = now_ms
         self.role = Role.FOLLOWER
         self.leader_id: int | None = None
-        self.leader_contact_ms = now_ms
+        self.leader_contact_ms = now_ms  # When a leader was last heard from, or else the start.
         # The recent delay of the leader's heartbeats.
         self.delay_ms = 0
         # This node was late for a deadline and has extended it once.
@@ -59,21 +60,21 @@ class Core:
         # Elections are retried quickly until this time, because the leader was reported dead.
         self.fast_retry_until_ms = now_ms
         self.election_deadline_ms = self._first_election_ms(now_ms)
-        self.votes: dict[int, bool] = {}
+        self.votes: dict[int, bool] = {}  # The answers in this (pre-)candidate's campaign; empty in other roles.
         self.campaign_started_ms = now_ms
         # A pre-candidate whose election in this term has timed out keeps the votes: slow voters may still decide it.
         self.earlier_votes: dict[int, bool] = {}
 
         # State of the leader.
-        self.progress: dict[int, Progress] = {}
-        self.term_start_index = 0
+        self.progress: dict[int, Progress] = {}  # For each other member that it replicates to; empty in other roles.
+        self.term_start_index = 0  # Its no-op entry. Reads and membership changes wait until that is committed.
         self.heartbeat_deadline_ms = 0
-        self.quorum_deadline_ms = 0
+        self.quorum_deadline_ms = 0  # It steps down unless a majority has answered by then.
         self.lease_end_ms = 0
         self.lease_round: int | None = None
         """After the lease has ended: the round of heartbeats that a majority must answer."""
-        self.uncommitted_bytes = 0
-        self.transfer_target: int | None = None
+        self.uncommitted_bytes = 0  # The size of the entries after `commit_index`.
+        self.transfer_target: int | None = None  # While it is set, proposals are refused.
         self.transfer_deadline_ms = 0
         self.reads = Reads(config.max_pending_reads)
 
@@ -82,7 +83,7 @@ class Core:
         self.incoming_offset = 0
         self.incoming_checksum = 0
 
-        self.restore: SnapshotMeta | None = None
+        self.restore: SnapshotMeta | None = None  # A received snapshot that is durable, until the next Ready.
         self.early: list[AnyMessage] = []
         """Messages that may be sent at once: `Ready.send`."""
         self.late: list[AnyMessage] = []

@@ -24,12 +24,13 @@ class Durability:
     def __init__(self, hard_state: HardState, last_index: int) -> None:
         self.durable_hard_state = hard_state
         self.persisted_index = last_index
-        self._handed_hard_state = hard_state
-        self._next_index = last_index + 1
-        self._truncate_from: int | None = None
-        self._snapshot: SnapshotMeta | None = None
-        self._outstanding: deque[_Outstanding] = deque()
-        self._sequence = 0
+        """The log's entries up to here are durable. Invariant: it is below `_next_index`."""
+        self._handed_hard_state = hard_state  # That of the last Persist that had one.
+        self._next_index = last_index + 1  # The first entry that no Persist has had.
+        self._truncate_from: int | None = None  # For the next Persist: the lowest truncation of handed entries.
+        self._snapshot: SnapshotMeta | None = None  # For the next Persist: the snapshot that has replaced the log.
+        self._outstanding: deque[_Outstanding] = deque()  # Handed over, but not reported durable; by sequence.
+        self._sequence = 0  # That of the last Persist.
 
     def truncated(self, index: int) -> None:
         """Record that the log was truncated at `index`: later entries that were handed over are no longer in it."""
@@ -56,7 +57,7 @@ class Durability:
         """Return what has changed since the last call, or None."""
         handed = self._handed_hard_state
         changed = None if (handed.term, handed.vote) == (term, vote) else HardState(term, vote)
-        entries = log.slice(self._next_index, log.last_index, 1 << 62)
+        entries = log.slice(self._next_index, log.last_index)
         if changed is None and not entries and self._truncate_from is None and not self._snapshot:
             return None
         self._sequence += 1

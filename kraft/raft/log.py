@@ -1,6 +1,7 @@
 """The log in memory: the entries since the last compaction."""
 
 from collections.abc import Sequence
+from sys import maxsize
 
 from ottla.kraft.raft.messages import Entry
 
@@ -11,7 +12,7 @@ class RaftLog:
     def __init__(self, base_index: int, base_term: int, entries: Sequence[Entry] = ()) -> None:
         self.base_index = base_index
         self.base_term = base_term
-        self._entries = list(entries)
+        self._entries = list(entries)  # Entry i is at position i - base_index - 1. Terms never fall.
         for position, entry in enumerate(self._entries, base_index + 1):
             assert entry.index == position, f"log entry {entry.index} is at the position of {position}"
 
@@ -61,7 +62,7 @@ class RaftLog:
         assert index > self.base_index, f"cannot truncate at {index}: the log in memory begins after {self.base_index}"
         del self._entries[index - self.base_index - 1 :]
 
-    def slice(self, first: int, last: int, max_bytes: int) -> tuple[Entry, ...]:
+    def slice(self, first: int, last: int, max_bytes: int = maxsize) -> tuple[Entry, ...]:
         """Return entries `first`..`last` up to `max_bytes`, but at least one of them if there is one."""
         if first > last:
             return ()

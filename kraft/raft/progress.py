@@ -23,21 +23,21 @@ class Progress(msgspec.Struct):
     """The leader's state for one follower. Invariant: 0 <= match_index < next_index."""
 
     node_id: int
-    next_index: int
+    next_index: int  # The first entry to send. In REPLICATE it moves when entries are sent, not answered.
     last_contact_ms: int
-    match_index: int = 0
+    match_index: int = 0  # The follower has this entry durably. It falls only if the follower has lost data.
     state: ReplicationState = ReplicationState.PROBE
-    probe_sent: bool = False
+    probe_sent: bool = False  # In PROBE: entries were sent, so only heartbeats follow until a response.
     heartbeat_due: bool = False
     # As reported by the follower; 0 if it has not reported it.
     min_election_timeout_ms: int = 0
-    sent_commit_index: int = 0
-    acked_round: int = 0
-    # The last index of each unanswered AppendEntries with entries.
+    sent_commit_index: int = 0  # The commit index in the last AppendEntries outside of SNAPSHOT.
+    acked_round: int = 0  # The highest round of heartbeats that it has answered.
+    # The last index of each unanswered AppendEntries with entries, ascending. Empty except in REPLICATE.
     inflight: deque[int] = msgspec.field(default_factory=deque)
-    snapshot: SnapshotMeta | None = None
-    snapshot_offset: int = 0
-    chunk_sent_ms: int | None = None
+    snapshot: SnapshotMeta | None = None  # The one being sent. It is set exactly in SNAPSHOT.
+    snapshot_offset: int = 0  # Where the chunk begins that the follower needs next.
+    chunk_sent_ms: int | None = None  # When that chunk was last sent; None if it was not.
 
     @property
     def needs_snapshot(self) -> bool:

@@ -24,12 +24,12 @@ class Reads:
     """Holds reads from their request until their confirmation."""
 
     def __init__(self, max_pending: int) -> None:
-        self.round = 0
-        self._results: list[ReadResult] = []
+        self.round = 0  # The number that heartbeats carry now. It grows within a term.
+        self._results: list[ReadResult] = []  # Confirmed or failed, until the next Ready.
         self._max_pending = max_pending
         self._last_id = 0
-        self._unsent: list[int] = []
-        self._waiting: deque[_WaitingRead] = deque()
+        self._unsent: list[int] = []  # The ids of the reads that have no round yet.
+        self._waiting: deque[_WaitingRead] = deque()  # By round; each round is at most `round`.
 
     def request(self) -> int:
         """Add a read. Raises ProposalRefusedError when too many wait."""

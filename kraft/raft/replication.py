@@ -222,7 +222,7 @@ def advance_commit(core: Core, now_ms: int) -> None:
     )
     if index <= core.commit_index or core.log.term_at(index) != core.term:
         return
-    committed = core.log.slice(core.commit_index + 1, index, 1 << 62)
+    committed = core.log.slice(core.commit_index + 1, index)
     core.uncommitted_bytes = max(core.uncommitted_bytes - sum(entry.size_bytes for entry in committed), 0)
     core.commit_to(index)
     if any(entry.kind is EntryKind.MEMBERSHIP for entry in committed):

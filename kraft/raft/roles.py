@@ -85,7 +85,7 @@ def become_leader(core: Core, now_ms: int, cause: str) -> None:
     term_id = core.rng.randbytes(TERM_ID_BYTES)
     core.append(Entry(core.term_start_index, core.term, EntryKind.NOOP, term_id))
     core.uncommitted_bytes = sum(
-        entry.size_bytes for entry in core.log.slice(core.commit_index + 1, core.log.last_index, 1 << 62)
+        entry.size_bytes for entry in core.log.slice(core.commit_index + 1, core.log.last_index)
     )
     core.heartbeat_deadline_ms = now_ms + core.config.heartbeat_interval_ms
     core.quorum_deadline_ms = core.lease_end_ms = now_ms + core.config.election_timeout_ms

@@ -27,7 +27,7 @@ class BrokerDeaths:
     def __init__(self) -> None:
         self._deaths: dict[int, tuple[int, Cause]] = {}
         """The broker epoch of the dead process and the cause, by node id."""
-        self._knows_restart = False
+        self._knows_restart = False  # Whether a broker has restarted. It stays set until the next take-over.
 
     def take_over(self, *, has_restarted: bool) -> None:
         """Start as a new controller. `has_restarted`: the metadata still has an earlier process of this node."""
@@ -64,4 +64,5 @@ class BrokerDeaths:
         causes = {node_id: cause for node_id, (_, cause) in self._deaths.items()}
         for node_id in sorted(unfenced.keys() & set(gone)):
             causes.setdefault(node_id, Cause.GONE)
-        return {} if self._knows_restart and (unheard & unfenced.keys()) - causes.keys() else causes
+        undecided = (unheard & unfenced.keys()) - causes.keys()
+        return {} if self._knows_restart and undecided else causes

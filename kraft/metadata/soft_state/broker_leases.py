@@ -40,9 +40,9 @@ class BrokerLeases:
         self._session_ms = session_ms
         self._suspect_ms = suspect_ms
         self._contacts = contacts
-        self._heard_ms: dict[int, int] = {}
-        self._deadlines: dict[int, int] = {}
-        self._offsets: dict[int, int] = {}
+        self._heard_ms: dict[int, int] = {}  # The last heartbeat, or the take-over. It has the keys of `_deadlines`.
+        self._deadlines: dict[int, int] = {}  # When each lease ends. A broker has a lease exactly if it is a key here.
+        self._offsets: dict[int, int] = {}  # The highest applied offset of those that have renewed their lease.
         self._stopping: dict[int, set[int]] = {}
         """The brokers that have asked to stop, each with those that have sent a heartbeat since."""
 

@@ -11,7 +11,7 @@ class BrokerPresence:
     """Tracks the brokers' presence. Times are monotonic milliseconds and are passed in."""
 
     def __init__(self) -> None:
-        self._since_ms: dict[int, int] = {}
+        self._since_ms: dict[int, int] = {}  # Its keys are the unfenced brokers of the last noted image.
         self._damaged: set[int] = set()
 
     def note_damage(self, node_id: int) -> None:
