@@ -2,6 +2,9 @@
 
 Two logs that have the same leader epoch at an offset have the same records up to there, apart from compaction. Replicas
 compact independently, so a mix of their batches could have a record without the tombstone or the marker that ends it.
+So two logs are mixed only if each is compacted up to the other's purged offset; otherwise the follower copies the whole
+log. A copy must be committed only if damage hides the epoch, because a follower's high watermark stands still while its
+damaged leader refuses it.
 """
 
 from collections.abc import Iterable, Sequence

@@ -2,6 +2,10 @@
 
 It distinguishes logs whose partitions were deleted from logs whose metadata was lost (decision 0025). The metadata
 log cannot do that: it starts over when the cluster is recovered without this node.
+
+The position is stored in every new term, because restored voters lack the later terms. After a loss of metadata it is
+"unknown" while a log could not be read or renamed, or has records that are neither committed again nor set aside. The
+next start then keeps such a log.
 """
 
 import msgspec

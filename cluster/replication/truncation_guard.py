@@ -2,6 +2,13 @@
 
 After an ordinary failover the new leader has all acknowledged records, so followers truncate without a copy
 (decision 0025). The same rule applies to the records after a hole, which a start has cut off (`storage/log_recovery`).
+
+Records may have been acknowledged in three cases:
+
+- They are older than the partition's `unclean_epoch`, which a recovery or an unconfirmed election sets. The follower's
+  high watermark is not enough here, because it lags and is stored only every few seconds.
+- The node had them when it noticed that metadata was lost.
+- They are below its high watermark.
 """
 
 import asyncio

@@ -1,4 +1,13 @@
-"""Runs an app."""
+"""Runs an app.
+
+Each state of an app has one owner, which alone decides when it begins and ends:
+
+    starting, ended             `AppRunner`: it waits for the cluster as long as necessary, and raises the final error
+    serving                     `GroupWorker` for the group, and `PartitionWorker` for each partition
+    the cluster is unavailable  the code that has called it, with `through_outages`; handlers continue
+    draining                    `PartitionWorkers.drain`, for each partition: no handler starts, running ones finish
+    the event loop is blocked   `BlockedHeartbeats` for the member, and `BlockedLoop` for the app
+"""
 
 import asyncio
 import logging

@@ -4,6 +4,10 @@ In an upgrade, the generation of the classic group becomes the epoch of the grou
 the members' assignments become both their current and their target assignments. In a downgrade, the epoch becomes the
 generation, and the members must rejoin. Until they have, the stored group has no leader, so that the next coordinator
 makes them rejoin, too.
+
+An upgraded member also owns the partitions that its last subscription claims, because in the middle of a rebalance a
+cooperative member keeps reading although nothing is assigned to it. A downgrade stores what the members own, where
+Kafka stores the target assignment.
 """
 
 from collections.abc import Callable, Iterable, Mapping

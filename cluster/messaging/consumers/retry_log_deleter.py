@@ -3,6 +3,15 @@
 Each coordinator looks for retry logs without a group, so it also finishes what a crash has interrupted. One rule makes
 sure that no acknowledged record is deleted unprocessed, whoever wrote it: a log is closed, so that its leaders refuse
 all appends, before it is read for the last time. The controller deletes it only if it has been closed ever since.
+
+1. A metadata record closes the log, but only for this coordinator's leader epoch, so a failure leaves no log closed.
+2. The group must have had no dead letter, because even a decided one can be edited and redriven.
+3. Nothing may wait in the log. A leader names its end only when it has applied that record, and committed all appends.
+4. The controller deletes the log by its topic id, or opens it again. Meanwhile no member may join.
+
+Writers name the log's id, and start over if it is closed or gone. Claims name their group, because the log's name may
+have only a hash of it. A topic without claims may be a user's: it is deleted only if it is empty, has a retry log's
+settings, and the coordinator has seen its group end.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""Writes restore points, lists the store and deletes what has expired, while this node is the active controller."""
+"""Writes restore points, lists the store and deletes what has expired, while this node is the active controller.
+
+Records from an open transaction on get objects for that restore point alone, which list the transaction as aborted.
+"""
 
 import asyncio
 import logging

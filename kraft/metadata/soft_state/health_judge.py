@@ -8,6 +8,12 @@ if commits wait for seconds, the fault is in the links to the late followers, or
 late.
 
 A degradation ends when the fault has been absent for a waiting time, which doubles with each relapse.
+
+Every broker measures the same work, a ping each second and a sync of one byte, so an idle one can show that it has
+recovered. Syncs are timed only after some broker has seen a slow one, and while one is degraded. If the leader and its
+followers are all late, the cause is overload, and nothing moves. Followers that all make little progress look like a
+leader with slow links, so that leader is replaced once. If its successor does no better, the old links stay slow
+(`SUSPECT_WAITS`), and no replica qualifies as the next successor.
 """
 
 from collections.abc import Collection, Iterator, Mapping

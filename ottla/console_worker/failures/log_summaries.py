@@ -1,4 +1,7 @@
-"""Keeps what was read from retry logs and dead-letter topics, so that a request reads only the new records."""
+"""Keeps what was read from retry logs and dead-letter topics, so that a request reads only the new records.
+
+An action reads the whole log again, because a summary may lack the oldest dead letters of a key.
+"""
 
 import asyncio
 from abc import ABC, abstractmethod
