@@ -59,4 +59,4 @@ def _only_topic(field: str, request: Message) -> str:
 
 
 def _inner_topic(field: str, request: Message) -> str:
-    return topic_of(getattr(request, field))
+    return topic_of(getattr(request, field)) if request.HasField(field) else ""

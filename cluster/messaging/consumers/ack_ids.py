@@ -5,11 +5,12 @@ An id is READING.OFFSET.ATTEMPT. For Consume, the reading is NODE-CONSUMER-CLAIM
 """
 
 import re
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from ottla.kraft.metadata.errors import InvalidRequestError
 
-_READING = re.compile(r"[0-9]{1,10}-[0-9a-f]{1,12}-[0-9]{1,10}")
+_ACK_ID = re.compile(r"(([0-9]{1,10})-[0-9a-f]{1,12}-[0-9]{1,10})\.([0-9]{1,20})\.([0-9]{1,10})")
 
 
 class AckId(NamedTuple):
@@ -19,11 +20,6 @@ class AckId(NamedTuple):
     """The name of the `InFlightRecords` that have delivered it."""
     offset: int
     attempt: int
-
-    @property
-    def node_id(self) -> int:
-        """Return the id of the node that has delivered the record."""
-        return int(self.reading.partition("-")[0])
 
 
 def format_ack_id(reading: str, offset: int, attempt: int) -> str:
@@ -36,6 +32,14 @@ def reading_of(text: str) -> str:
     return text.partition(".")[0]
 
 
+def by_reading(texts: Iterable[str]) -> dict[str, list[str]]:
+    """Group ids by `reading_of`, in their order. A request has many ids, but few readings."""
+    groups: dict[str, list[str]] = {}
+    for text in texts:
+        groups.setdefault(text.partition(".")[0], []).append(text)
+    return groups
+
+
 def tag_of(text: str) -> str:
     """Return the tag in an id from Pull, or in its reading, without validating the id."""
     return text.partition("-")[2].partition("-")[0]
@@ -43,10 +47,19 @@ def tag_of(text: str) -> str:
 
 def parse_ack_id(text: str) -> AckId:
     """Parse an ack id. Raises InvalidRequestError."""
-    reading, _, rest = text.partition(".")
-    offset, _, attempt = rest.partition(".")
-    if _READING.fullmatch(reading) and offset.isdecimal() and attempt.isdecimal() and len(rest) < 32:
-        return AckId(reading, int(offset), int(attempt))
-    raise InvalidRequestError(
+    if (match := _ACK_ID.fullmatch(text)) is None:
+        raise _invalid(text)
+    return AckId(match[1], int(match[3]), int(match[4]))
+
+
+def node_of(text: str) -> int:
+    """Return the id of the node that has delivered the record. Raises InvalidRequestError."""
+    if (match := _ACK_ID.fullmatch(text)) is None:
+        raise _invalid(text)
+    return int(match[2])
+
+
+def _invalid(text: str) -> InvalidRequestError:
+    return InvalidRequestError(
         f"{text[:40]!r} is not an ack_id: send back those that came with the records, as they are"
     )

@@ -10,7 +10,7 @@ For Pull, `drain` hands the leases over to the next owner instead, which resumes
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol
 
@@ -123,8 +123,8 @@ class InFlightRecords:
         """What the memory budget has counted for this partition; -1 after `release`."""
         memory.add_partition(dispatcher.source)
         self._queue = queue
-        self._in_flight: dict[str, DeliveredRecord] = {}
-        """By ack id."""
+        self.deliveries: dict[str, DeliveredRecord] = {}
+        """The records in flight by ack id, oldest first. Only this class changes them."""
         self._unfetched: deque[HandlerCall] = deque()
         """Calls whose records must be read from the retry log. `_fetching` moves them to `_fetched`."""
         self._fetching: asyncio.Task[None] | None = None
@@ -146,12 +146,7 @@ class InFlightRecords:
     @property
     def busy(self) -> int:
         """Return the number of records in flight."""
-        return len(self._in_flight)
-
-    @property
-    def deliveries(self) -> Mapping[str, DeliveredRecord]:
-        """Return the records in flight by ack id, oldest first."""
-        return self._in_flight
+        return len(self.deliveries)
 
     @property
     def knows_its_jobs(self) -> bool:
@@ -166,7 +161,7 @@ class InFlightRecords:
 
     def wake(self) -> None:
         """Tell the client's queue, the feeding task and `drain` that something has changed."""
-        if not self._in_flight:
+        if not self.deliveries:
             self._empty.set()
         self._update_memory()
         self._changed.set()
@@ -187,7 +182,7 @@ class InFlightRecords:
                 size += len(value or b"")
             # This is what DeliveredRecord(...) does, in a third of the time.
             delivery = tuple.__new__(DeliveredRecord, (self.dispatcher.source, record, attempt, ack_id, size, alone))
-            self._in_flight[ack_id] = delivery
+            self.deliveries[ack_id] = delivery
             deliveries.append(delivery)
             total_bytes += size
             if alone or total_bytes >= max_bytes:
@@ -253,11 +248,11 @@ class InFlightRecords:
 
     def is_in_flight(self, delivery: DeliveredRecord) -> bool:
         """Return whether the record is still in flight to this client."""
-        return self._in_flight.get(delivery.ack_id) is delivery
+        return self.deliveries.get(delivery.ack_id) is delivery
 
-    def can_settle(self, ack_id: str) -> bool:
-        """Return whether it is known here what has become of a delivery, also of one that an earlier owner has made."""
-        return ack_id in self._in_flight or (not self._is_drained and self._knows_earlier_calls)
+    def can_settle(self, ack_ids: Iterable[str]) -> bool:
+        """Return whether it is known here what has become of deliveries, also of those by an earlier owner."""
+        return (not self._is_drained and self._knows_earlier_calls) or self.deliveries.keys() >= set(ack_ids)
 
     @property
     def _knows_earlier_calls(self) -> bool:
@@ -268,7 +263,7 @@ class InFlightRecords:
 
         Returns False if that does not finish the record. Only for Pull may its delivery already have ended.
         """
-        delivery = self._in_flight.pop(ack_id, None)
+        delivery = self.deliveries.pop(ack_id, None)
         if delivery is None:
             _, offset, attempt = parse_ack_id(ack_id)
             if self._leases is None or self._is_drained:
@@ -286,14 +281,14 @@ class InFlightRecords:
 
     def ack_ids_before(self, offset: int) -> list[str]:
         """Return the ids of the records in flight before an offset."""
-        return [ack_id for ack_id, delivery in self._in_flight.items() if delivery.record.offset < offset]
+        return [ack_id for ack_id, delivery in self.deliveries.items() if delivery.record.offset < offset]
 
     def nack(self, ack_id: str, after_ms: int, reason: FailureReason, *, reject: bool, max_deliveries: int = 0) -> bool:
         """Redeliver a record after `after_ms`. With `reject`, or after `max_deliveries`, it becomes a dead letter.
 
         With 0, the consumer's own limit applies. Returns False if the record is no longer in flight.
         """
-        delivery = self._in_flight.get(ack_id)
+        delivery = self.deliveries.get(ack_id)
         if delivery is None:
             return False
         expires_ms = expires_at_ms(delivery.record.headers)
@@ -308,7 +303,7 @@ class InFlightRecords:
 
     def return_unprocessed(self, ack_id: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
-        if (delivery := self._in_flight.get(ack_id)) is not None:
+        if (delivery := self.deliveries.get(ack_id)) is not None:
             self.dispatcher.on_cancel(delivery.record.offset)
             self._end_delivery(delivery)
 
@@ -324,21 +319,21 @@ class InFlightRecords:
         `unsent` never reached the client, so it stays in flight, and `drain` returns it without counting a delivery.
         `alone` says that the client had only one record.
         """
-        for delivery in tuple(self._in_flight.values()):
+        for delivery in tuple(self.deliveries.values()):
             if delivery is not unsent:
                 self.dispatcher.on_abandon(delivery.record.offset, STREAM_ENDED, alone=alone)
                 self._end_delivery(delivery)
 
     def miss_deadline(self, ack_id: str, max_deliveries: int, *, alone: bool) -> None:
         """End one delivery as `abandon` does, because its lease has expired."""
-        if (delivery := self._in_flight.get(ack_id)) is not None:
+        if (delivery := self.deliveries.get(ack_id)) is not None:
             self.dispatcher.on_abandon(
                 delivery.record.offset, DEADLINE_MISSED, alone=alone, max_attempts=max_deliveries
             )
             self._end_delivery(delivery)
 
     def _end_delivery(self, delivery: DeliveredRecord) -> None:
-        del self._in_flight[delivery.ack_id]
+        del self.deliveries[delivery.ack_id]
         self._limit.refund(delivery.size)
         self.wake()
 
@@ -348,7 +343,7 @@ class InFlightRecords:
         for task in (self._feeding, self._fetching):
             if task is not None:
                 task.cancel()
-        if self._in_flight and max_wait_s > 0:
+        if self.deliveries and max_wait_s > 0:
             self._empty.clear()
             try:
                 async with asyncio.timeout(max_wait_s):
@@ -357,10 +352,10 @@ class InFlightRecords:
                 log.info(
                     "unacknowledged records go to other consumers",
                     partition=str(self.dispatcher.source),
-                    records=len(self._in_flight),
+                    records=len(self.deliveries),
                 )
         calls = (*self._unfetched, *(call for call, _ in self._fetched))
-        in_flight, self._in_flight = self._in_flight, {}
+        in_flight, self.deliveries = self.deliveries, {}
         self._unfetched.clear()
         self._fetched.clear()
         self._fetched_bytes = 0
@@ -395,10 +390,10 @@ class InFlightRecords:
                 continue
             record, left_ms = resumed
             delivery = DeliveredRecord(self.dispatcher.source, record, leased.calls, lease.ack_id, size_of(record))
-            self._in_flight[lease.ack_id] = delivery
+            self.deliveries[lease.ack_id] = delivery
             self._limit.spend(1, delivery.size)
             # The clock of the last owner may have been ahead.
-            self._leases.grant(lease, min(left_ms / 1000, lease.duration_s))
+            self._leases.grant([lease], min(left_ms / 1000, lease.duration_s))
 
     def release(self) -> None:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
@@ -425,7 +420,7 @@ class InFlightRecords:
         """Return whether enough records are in memory. The rest of a backlog stays in the log."""
         if self._leases is not None and not self._knows_earlier_calls:
             return False
-        undelivered = len(self.dispatcher.buffered.by_offset) - len(self._in_flight)
+        undelivered = len(self.dispatcher.buffered.by_offset) - len(self.deliveries)
         return undelivered >= READ_AHEAD_RECORDS and not self._found_nothing
 
     @property
@@ -462,7 +457,7 @@ class InFlightRecords:
 
     def _check_stall(self) -> None:
         """Report a partition that may not read, if it has nothing else to deliver."""
-        if self._found_nothing and not self._in_flight:
+        if self._found_nothing and not self.deliveries:
             # The stall may last for hours, so free the reader's buffer, which the budget does not count.
             self._reader.drop_unread()
             self._memory.report_stall(self._consumer)

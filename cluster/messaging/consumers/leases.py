@@ -9,7 +9,7 @@ of the group or the topic. The coordinator also finds the partition of an ack id
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import heapify, heappop, heappush
 from operator import itemgetter
 
@@ -79,12 +79,13 @@ class Leases:
     def __contains__(self, ack_id: str) -> bool:
         return ack_id in self._leases
 
-    def grant(self, lease: Lease, left_s: float) -> None:
-        """Add or renew a lease, which ends in `left_s`."""
+    def grant(self, leases: Iterable[Lease], left_s: float) -> None:
+        """Add or renew leases, which end in `left_s`."""
         deadline_s = self._now_s() + left_s
-        self._leases[lease.ack_id] = lease, deadline_s
-        self._by_pull.setdefault(lease.pull_id, {})[lease.ack_id] = None
-        heappush(self._deadlines, (deadline_s, lease.ack_id))
+        for lease in leases:
+            self._leases[lease.ack_id] = lease, deadline_s
+            self._by_pull.setdefault(lease.pull_id, {})[lease.ack_id] = None
+            heappush(self._deadlines, (deadline_s, lease.ack_id))
         if len(self._deadlines) > 2 * len(self._leases):
             # Most entries belong to settled or renewed leases, and their deadlines may be hours away.
             self._deadlines = [(ends_s, ack_id) for ack_id, (_, ends_s) in self._leases.items()]
@@ -93,7 +94,7 @@ class Leases:
     def extend(self, ack_id: str) -> bool:
         """Restart the time of a lease. Returns False if it has ended."""
         if (entry := self._leases.get(ack_id)) is not None:
-            self.grant(entry[0], entry[0].duration_s)
+            self.grant([entry[0]], entry[0].duration_s)
         return entry is not None
 
     def find(self, ack_id: str) -> Lease | None:

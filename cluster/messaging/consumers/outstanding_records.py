@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 
 from ottla.cluster.counters import ConsumerCounters
-from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, reading_of, tag_of
+from ottla.cluster.messaging.consumers.ack_ids import by_reading, parse_ack_id, reading_of, tag_of
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, InFlightRecords
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
@@ -162,7 +162,10 @@ class OutstandingRecords:
     @property
     def count(self) -> int:
         """Return the number of unsettled records, including the one that waits for the next response."""
-        return sum(partition.busy for partition in self._partitions.values())
+        count = 0
+        for partition in self._partitions.values():
+            count += len(partition.deliveries)
+        return count
 
     @property
     def has_sent_records(self) -> bool:
@@ -190,45 +193,52 @@ class OutstandingRecords:
         dispatcher = self._partitions[self._key_of(record.ack_id)].dispatcher
         return dispatcher.must_be_delivered_alone(record.record.offset, max_deliveries)
 
-    def last_failure(self, record: DeliveredRecord) -> str:
-        """Return why the previous delivery of a record in flight has failed; "" if there is none, or it is unknown."""
-        if record.attempt == 1:
-            return ""
-        return self._partitions[self._key_of(record.ack_id)].dispatcher.last_failure(record.record.offset)
+    def last_failures(self, records: Iterable[DeliveredRecord]) -> dict[str, str]:
+        """Return why the previous deliveries of records in flight have failed, by ack id, as far as that is known."""
+        return {
+            record.ack_id: text
+            for record in records
+            if record.attempt > 1
+            and (text := self._partitions[self._key_of(record.ack_id)].dispatcher.last_failure(record.record.offset))
+        }
 
-    def end_if_done(self, record: DeliveredRecord) -> bool:
-        """End a delivery that was not sent yet, if a late ack has finished its record. Returns whether it has."""
-        return record.attempt > 1 and self._partitions[self._key_of(record.ack_id)].end_if_done(record)
+    def end_finished(self, records: Iterable[DeliveredRecord]) -> list[DeliveredRecord]:
+        """End the unsent deliveries whose records a late ack has finished, and return the others."""
+        return [
+            record
+            for record in records
+            if record.attempt == 1 or not self._partitions[self._key_of(record.ack_id)].end_if_done(record)
+        ]
 
     # Outcomes.
 
-    def can_settle(self, ack_id: str) -> bool:
-        """Return whether the partition of an ack id is read here, and knows what has become of that delivery."""
-        partition = self._partitions.get(self._key_of(ack_id))
-        return partition is not None and partition.can_settle(ack_id)
+    def can_settle(self, ack_ids: Iterable[str]) -> bool:
+        """Return whether the partitions of ack ids are read here, and know what has become of these deliveries."""
+        return all(
+            (partition := self._partitions.get(self._key_of(reading))) is not None and partition.can_settle(its_ids)
+            for reading, its_ids in by_reading(ack_ids).items()
+        )
 
     def acknowledge(self, ack_ids: Iterable[str], *, through: bool = False) -> None:
         """Acknowledge records, and with `through` all earlier ones of their partitions. Raises InvalidRequestError.
 
         `OffsetCommitter.take_outcomes` reports when that is committed.
         """
-        changed: dict[InFlightRecords, None] = {}
-        try:
-            for ack_id in ack_ids:
-                partition = self._partitions.get(self._key_of(ack_id))
-                if partition is None:
+        for reading, its_ids in by_reading(ack_ids).items():
+            if (partition := self._partitions.get(self._key_of(reading))) is None:
+                for ack_id in its_ids:
                     parse_ack_id(ack_id)  # A malformed id is an error, not a late acknowledgement.
                     self._commits.add_late_ack(ack_id)
-                    continue
-                changed[partition] = None
-                if through:
-                    self.acknowledge(partition.ack_ids_before(parse_ack_id(ack_id).offset))
-                if partition.acknowledge(ack_id):
-                    self._commits.add_ack(partition.dispatcher, ack_id)
-                else:
-                    self._commits.add_late_ack(ack_id)
-        finally:
-            for partition in changed:
+                continue
+            try:
+                for ack_id in its_ids:
+                    if through:
+                        self.acknowledge(partition.ack_ids_before(parse_ack_id(ack_id).offset))
+                    if partition.acknowledge(ack_id):
+                        self._commits.add_ack(partition.dispatcher, ack_id)
+                    else:
+                        self._commits.add_late_ack(ack_id)
+            finally:
                 partition.wake()
         self._commit_and_wake_stream()
 

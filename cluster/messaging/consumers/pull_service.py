@@ -17,7 +17,7 @@ import msgspec
 
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, tag_of
+from ottla.cluster.messaging.consumers.ack_ids import node_of, tag_of
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
@@ -217,7 +217,7 @@ class PullService:
         parts: dict[int, Acknowledge] = {}
         for name in ("ack", "nack", "extend"):
             for entry in getattr(settle, name):
-                node_id = parse_ack_id(entry.ack_id if isinstance(entry, NegativeAck) else entry).node_id
+                node_id = node_of(entry.ack_id if isinstance(entry, NegativeAck) else entry)
                 part = parts.get(node_id)
                 if part is None:
                     part = parts[node_id] = Acknowledge(settle.caller, settle.group, [], [], [])

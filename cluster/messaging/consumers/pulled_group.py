@@ -12,7 +12,7 @@ from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, TOO_LARGE, 
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.cluster.messaging.log_access.lost_records import REPORT_AFTER_S
 from ottla.cluster.security.caller import Caller
-from ottla.common.concurrency import shielded
+from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 
 IDLE_S = 30.0
@@ -131,14 +131,13 @@ class PulledGroup:
                 del self._timeouts[pull_id]
             self._used_s = loop.time()
         terms = pull_id, deadline_s, max_deliveries, len(records) == 1, worker.principal, worker.host
-        for record in records:
-            self.leases.grant(Lease(record.ack_id, *terms), deadline_s)
+        self.leases.grant([Lease(record.ack_id, *terms) for record in records], deadline_s)
         self._consumer.changed.set()
         return records
 
     def last_failures(self, records: Iterable[DeliveredRecord]) -> dict[str, str]:
         """Return why the previous deliveries of the records from `pull` have failed, by ack id."""
-        return {each.ack_id: text for each in records if (text := self._consumer.records.last_failure(each))}
+        return self._consumer.records.last_failures(records)
 
     def take_deleted(self) -> int:
         """Return how many records were deleted unread since the last call."""
@@ -157,7 +156,7 @@ class PulledGroup:
     def _next_unfinished(self, max_bytes: int, max_records: int, max_deliveries: int) -> Sequence[DeliveredRecord]:
         """Leave out the records that were acknowledged late, while they were being prepared for another client."""
         while records := self._next(max_bytes, max_records, max_deliveries):
-            if unfinished := [record for record in records if not self._consumer.records.end_if_done(record)]:
+            if unfinished := self._consumer.records.end_finished(records):
                 return unfinished
         return ()
 
@@ -209,7 +208,7 @@ class PulledGroup:
 
     def can_settle(self, ack_ids: Iterable[str]) -> bool:
         """Return whether the group knows what has become of these deliveries, and can still commit their results."""
-        return not self.is_over and all(map(self._consumer.records.can_settle, ack_ids))
+        return not self.is_over and self._consumer.records.can_settle(ack_ids)
 
     async def until_it_can_settle(self, ack_ids: Sequence[str], max_wait_s: float) -> None:
         """Wait until the partitions of these ids are taken over. Raises NotReadYetError, and the errors of `pull`."""
@@ -234,10 +233,14 @@ class PulledGroup:
             self.leases.end(ack_id)
             if ack_id not in self._pending_acks:
                 self._pending_acks[ack_id] = loop.create_future()
-        futures = [self._pending_acks[ack_id] for ack_id in unique_ids]
-        # A repeated call waits for the same futures, so a cancelled call must not cancel them.
-        outcomes = [await shielded(future) for future in futures]
-        return [ack_id for ack_id, is_committed in zip(unique_ids, outcomes, strict=True) if not is_committed]
+        lost = []
+        for ack_id, future in [(ack_id, self._pending_acks[ack_id]) for ack_id in unique_ids]:
+            if not future.done():
+                # A repeated call waits for the same futures, so a cancelled call must not cancel them.
+                await wait_for_futures([future])
+            if not future.result():
+                lost.append(ack_id)
+        return lost
 
     def nack(self, nack: NegativeAck) -> None:
         """Redeliver a record later, or never with `reject` or at the limit of its lease. A late nack does nothing."""

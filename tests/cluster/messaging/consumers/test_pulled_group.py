@@ -44,7 +44,7 @@ def mock_consumer() -> Mock:
     consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
     consumer.partitions.lost.error.return_value = None
     consumer.records.leases = Leases(asyncio.get_running_loop().time, lambda: True)
-    consumer.records.end_if_done.return_value = False
+    consumer.records.end_finished = list
     return consumer
 
 

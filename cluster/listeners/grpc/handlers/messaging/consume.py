@@ -354,8 +354,9 @@ class _ConsumeSession:
             # The error ends the stream once no record is in flight.
             consumer.records.return_held_record()
         while not has_loss and (records := consumer.take_records(max_bytes, MAX_RECORDS_PER_RESPONSE)):
+            failures = consumer.records.last_failures(records)
             for record in records:
-                put(response.records.add(), record, consumer.records.last_failure(record), text=self._text)
+                put(response.records.add(), record, failures.get(record.ack_id, ""), text=self._text)
             if len(records) > 1 or response.ByteSize() <= self._max_bytes:
                 break
             self._nack_too_large(records[0], response.ByteSize())
