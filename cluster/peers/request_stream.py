@@ -1,7 +1,6 @@
 """Sends many small requests to one peer over one stream, several of them in one frame."""
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Sequence
 from copy import copy
 from itertools import count
@@ -57,7 +56,7 @@ class _Outbox:
     """The messages to send on a stream."""
 
     def __init__(self) -> None:
-        self._waiting: OrderedDict[int, StreamRequest | StreamReply] = OrderedDict()
+        self._waiting: dict[int, StreamRequest | StreamReply] = {}
         self._has_messages = asyncio.Event()
 
     def put(self, message: StreamRequest | StreamReply) -> None:
@@ -81,14 +80,13 @@ class _Outbox:
         """Return as many messages as fit into a frame, and at least one."""
         messages: list[StreamRequest | StreamReply] = []
         size = 0
-        while self._waiting:
-            number, message = self._waiting.popitem(last=False)
+        for message in self._waiting.values():
             size += len(message.data)
             if messages and size > FRAME_BYTES:
-                self._waiting[number] = message
-                self._waiting.move_to_end(number, last=False)
                 break
             messages.append(message)
+        for message in messages:
+            del self._waiting[message.number]
         return messages
 
 

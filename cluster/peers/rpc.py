@@ -15,7 +15,7 @@ silent, control requests are relayed, too, through several nodes if necessary (`
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Any, Generic, Protocol, TypeVar
 
@@ -92,10 +92,6 @@ def _decode_reply(method: RpcMethod[Any, ReplyT], node_id: int, data: bytes) -> 
     raise envelope.refusal.to_error()
 
 
-def _id_of(node: int | Peer) -> int:
-    return node.node_id if isinstance(node, Peer) else node
-
-
 class RelayRequest(msgspec.Struct, frozen=True, array_like=True):
     """An encoded request for another node. The reply is that node's encoded answer."""
 
@@ -144,38 +140,21 @@ class PeerRpc:
         endpoint = self.endpoints[method.name] = RpcEndpoint(self, method, handler, target)
         return endpoint
 
-    def send(
-        self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float
-    ) -> Awaitable[bytes]:
-        """Return another node's reply. Raises PeerGoneError if there is none, for any reason."""
-        data = msgspec.msgpack.encode(request)
-        node_id, traffic = _id_of(node), method.traffic
-        if route := self.find_route(node_id, traffic):
-            return self._send_along(route, RelayRequest(node_id, method.name, data, timeout_s, traffic=traffic))
-        return self._send_directly(node, method.name, data, timeout_s, traffic)
+    async def handle_rpc(self, request: RelayRequest, peer: Peer | None = None) -> bytes:
+        """Send a request along its route, for this node or as a relay. Raises PeerGoneError if there is no answer.
 
-    async def handle_rpc(self, request: RelayRequest) -> bytes:
-        """Relay a request along the route that its sender has chosen. Raises PeerGoneError."""
-        if request.route:
-            return await self._send_along(request.route, request)
-        return await self._send_directly(
-            request.node_id, request.method, request.data, request.timeout_s, request.traffic
-        )
-
-    async def _send_along(self, route: Route, request: RelayRequest) -> bytes:
-        relay, data = route[0], msgspec.msgpack.encode(msgspec.structs.replace(request, route=route[1:]))
-        answer = await self._send_directly(relay, RELAY.name, data, request.timeout_s, request.traffic)
-        try:
-            return _decode_reply(RELAY, relay, answer)
-        except MetadataError as error:
-            raise PeerGoneError(f"node {relay} could not relay a request to node {request.node_id}: {error}") from error
-
-    async def _send_directly(
-        self, node: int | Peer, method: str, data: bytes, timeout_s: float, traffic: TrafficClass
-    ) -> bytes:
-        peer = node if isinstance(node, Peer) else self._addresses.find(node)
-        if peer is None:
-            raise PeerGoneError("it has no leader" if node == -1 else f"node {node} has no address")
+        `peer` is the destination if the metadata does not contain it yet.
+        """
+        node_id, method, data, timeout_s, route, traffic = msgspec.structs.astuple(request)
+        if route:
+            onward = msgspec.msgpack.encode(msgspec.structs.replace(request, route=route[1:]))
+            answer = await self.handle_rpc(RelayRequest(route[0], RELAY.name, onward, timeout_s, traffic=traffic))
+            try:
+                return _decode_reply(RELAY, route[0], answer)
+            except MetadataError as error:
+                raise PeerGoneError(f"node {route[0]} could not relay a request to node {node_id}: {error}") from error
+        if (peer := peer or self._addresses.find(node_id)) is None:
+            raise PeerGoneError("it has no leader" if node_id == -1 else f"node {node_id} has no address")
         try:
             return await self._network.call(peer, method, data, timeout_s, traffic)
         except PeerRefusedError as error:
@@ -224,10 +203,13 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
         `node` is an id, or a `Peer` if the metadata does not contain the node yet. `timeout_s` does not limit this
         node's own handler.
         """
-        if node == self._rpc.node_id:
+        rpc, method = self._rpc, self._method
+        if node == rpc.node_id:
             return await self._handler.handle_rpc(request)
-        data = await self._rpc.send(node, self._method, request, timeout_s)
-        return _decode_reply(self._method, _id_of(node), data)
+        node_id, peer = (node.node_id, node) if isinstance(node, Peer) else (node, None)
+        route = rpc.find_route(node_id, method.traffic)
+        sent = RelayRequest(node_id, method.name, msgspec.msgpack.encode(request), timeout_s, route, method.traffic)
+        return _decode_reply(method, node_id, await rpc.handle_rpc(sent, peer))
 
     async def call_or_none(self, node_id: int, request: RequestT, timeout_s: float) -> ReplyT | None:
         """Return a node's reply, or None if it is down, refuses, or runs a release that lacks the request."""

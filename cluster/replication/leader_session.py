@@ -146,9 +146,13 @@ class LeaderSession:
                 formats.REPLICATION.check(frame.version, f"the stream of node {self._stream.peer_id}")
                 self._broker_epoch = frame.broker_epoch
             for number in frame.no_room:
-                self._note_disk_full(number)
+                if state := self._state_of(number):
+                    state.follower_has_room(self._follower, room=False)
+                    self._replicas.consider_leave(self._subscriptions.by_number[number].partition)
             for number in frame.unsubscribe:
-                self._unsubscribe(number)
+                if state := self._state_of(number):
+                    state.follower_was_sent(self._follower, 0)
+                self._close(number)
             if frame.subscribe:
                 await self._subscribe_all(frame.subscribe)
             for ack in frame.acks:
@@ -184,30 +188,12 @@ class LeaderSession:
             self._close(replaced.number)
         partition = self._replicas.partitions.get(identity)
         if partition is None:
-            self._refuse(request, ErrorCode.UNKNOWN_TOPIC_ID)
-            return
-        try:
-            partition.leader()
-            partition.check_epoch(request.leader_epoch)
-            diverged_at = _divergence(partition, request, reads)
-            if diverged_at is not None:
-                # Damage may hide an epoch. The follower would then truncate the only intact copy.
-                partition.log.require_complete()
-        except (NotLeaderOrFollowerError, FencedLeaderEpochError, UnknownLeaderEpochError, LogDamagedError) as error:
-            self._refuse(request, error.code)
-            return
-        if diverged_at is not None:
-            self._reply(request, partition, diverged_at=diverged_at)
-            return
-        log_ = partition.log
-        beyond = request.last_epoch < 0 and request.offset > log_.log_end_offset
-        if _has_only_deleted_records(partition, request) or beyond:
-            self._reply(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
-            return
-        if request.offset < log_.purged_offset and request.purge_number != log_.purges:
-            self._reply(request, partition, purge=Purge(log_.purged_offset, log_.purges))
-            return
-        self._open_subscription(request, partition)
+            self._replies.append(PartitionData(request.subscription, 0, 0, error=ErrorCode.UNKNOWN_TOPIC_ID))
+        elif (refusal := _refusal(partition, request, reads)) is not None:
+            self._replies.append(refusal)
+        else:
+            self._open_subscription(request, partition)
+        self._wake.set()
 
     def _open_subscription(self, request: Subscribe, partition: Partition) -> None:
         number = request.subscription
@@ -221,8 +207,8 @@ class LeaderSession:
             waits_for_room=request.waits_for_room,
             purges=partition.log.purges,
             superseding_offset=request.superseding_offset,
-            on_append=lambda: self._note_append(number),
-            on_commit=lambda: self._note_commit(number),
+            on_append=partial(self._note_append, number),
+            on_commit=partial(self._note_commit, number),
         )
         self._subscriptions.open(subscription)
         partition.leader().follower_has_room(self._follower, room=not request.waits_for_room)
@@ -230,23 +216,12 @@ class LeaderSession:
         self._acked(subscription, request.flushed_offset)
         self._mark_ready(number)
 
-    def _unsubscribe(self, number: int) -> None:
-        subscription = self._subscriptions.by_number.get(number)
-        if subscription is None:
-            return
+    def _state_of(self, number: int) -> LeaderState | None:
+        """Return the leader's state for a subscription; None if it or its leader epoch has ended."""
+        if (subscription := self._subscriptions.by_number.get(number)) is None:
+            return None
         state = subscription.partition.role
-        if isinstance(state, LeaderState) and state.leader_epoch == subscription.leader_epoch:
-            state.follower_was_sent(self._follower, 0)
-        self._close(number)
-
-    def _note_disk_full(self, number: int) -> None:
-        subscription = self._subscriptions.by_number.get(number)
-        if subscription is None:
-            return
-        partition, state = subscription.partition, subscription.partition.role
-        if isinstance(state, LeaderState) and state.leader_epoch == subscription.leader_epoch:
-            state.follower_has_room(self._follower, room=False)
-            self._replicas.consider_leave(partition)
+        return state if isinstance(state, LeaderState) and state.leader_epoch == subscription.leader_epoch else None
 
     def _acked(self, subscription: Subscription, flushed_offset: int, durable_start_offset: int = 0) -> None:
         self._next_frame_due.set()
@@ -425,35 +400,6 @@ class LeaderSession:
         self._subscriptions.end_delay()
         self._wake.set()
 
-    def _refuse(self, request: Subscribe, code: ErrorCode) -> None:
-        self._replies.append(PartitionData(request.subscription, 0, 0, error=code))
-        self._wake.set()
-
-    def _reply(
-        self,
-        request: Subscribe,
-        partition: Partition,
-        *,
-        error: ErrorCode = ErrorCode.NONE,
-        diverged_at: tuple[int, int] | None = None,
-        purge: Purge | None = None,
-    ) -> None:
-        start, producers = partition.log.local_start_offset, b""
-        if error == ErrorCode.OFFSET_OUT_OF_RANGE:
-            producers = partition.log.producers_before(start).encode()
-        self._replies.append(
-            PartitionData(
-                request.subscription,
-                partition.high_watermark,
-                start,
-                error=error,
-                diverged_at=diverged_at,
-                producers=producers,
-                purge=purge,
-            )
-        )
-        self._wake.set()
-
     def _close(self, number: int) -> None:
         subscription = self._subscriptions.by_number.get(number)
         if subscription is not None:
@@ -471,6 +417,30 @@ def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -
             f"delete the records before {read.next_offset}"
         )
     return read
+
+
+def _refusal(partition: Partition, request: Subscribe, reads: DiskReads) -> PartitionData | None:
+    """Return why a follower cannot subscribe, or what it must do with its log first. None if it may get records."""
+    log_, start = partition.log, partition.log.local_start_offset
+    try:
+        partition.leader()
+        partition.check_epoch(request.leader_epoch)
+        diverged_at = _divergence(partition, request, reads)
+        if diverged_at is not None:
+            # Damage may hide an epoch. The follower would then truncate the only intact copy.
+            partition.log.require_complete()
+    except (NotLeaderOrFollowerError, FencedLeaderEpochError, UnknownLeaderEpochError, LogDamagedError) as error:
+        return PartitionData(request.subscription, 0, 0, error=error.code)
+    reply = partial(PartitionData, request.subscription, partition.high_watermark, start)
+    if diverged_at is not None:
+        return reply(diverged_at=diverged_at)
+    beyond = request.last_epoch < 0 and request.offset > log_.log_end_offset
+    if _has_only_deleted_records(partition, request) or beyond:
+        producers = partition.log.producers_before(start).encode()
+        return reply(error=ErrorCode.OFFSET_OUT_OF_RANGE, producers=producers)
+    if request.offset < log_.purged_offset and request.purge_number != log_.purges:
+        return reply(purge=Purge(log_.purged_offset, log_.purges))
+    return None
 
 
 def _has_only_deleted_records(partition: Partition, request: Subscribe) -> bool:

@@ -63,6 +63,7 @@ class Partition:
         """Create a replica without a leader, with the high watermark that was stored before the last stop."""
         self.identity = identity
         self.topic = topic
+        self.name = f"{topic}-{identity.partition}"
         self.log = log
         high_watermark = max(log.local_start_offset, min(high_watermark, log.log_end_offset))
         self.role: LeaderState | FollowerState = FollowerState(-1, -1, high_watermark)
@@ -85,11 +86,6 @@ class Partition:
         self._deletion_waiters = CommitWaiters()
 
     # Roles.
-
-    @property
-    def name(self) -> str:
-        """Return `topic-partition` for messages."""
-        return f"{self.topic}-{self.identity.partition}"
 
     @property
     def leader_epoch(self) -> int:

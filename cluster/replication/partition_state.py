@@ -198,7 +198,7 @@ class LeaderState(msgspec.Struct):
     @property
     def has_enough_replicas(self) -> bool:
         """Return whether acks=all is accepted: `min.insync.replicas` members are in the committed ISR."""
-        return len(self.isr) >= self.effective_min_isr
+        return len(self.isr_state.isr) >= self.effective_min_isr
 
     @property
     def effective_min_isr(self) -> int:
@@ -263,9 +263,9 @@ class LeaderState(msgspec.Struct):
         if self.in_flight:
             return None
         required_offset = max(self.high_watermark, self.epoch_start_offset)
-        for replica in sorted(self.replicas):
+        for replica in sorted(set(self.replicas) - self.isr_state.isr):
             progress = self.followers.get(replica)
-            if progress is None or replica in self.isr:
+            if progress is None:
                 continue
             if progress.end_offset < required_offset or progress.no_room or progress.caught_up_ms < progress.lagged_ms:
                 continue

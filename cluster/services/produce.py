@@ -76,8 +76,6 @@ class Produced(msgspec.Struct):
     base_offset: int = -1
     append_time_ms: int = -1
     log_start_offset: int = -1
-    name: str = ""
-    """The partition's name for messages, once the batches are appended."""
     done: "asyncio.Future[None] | None" = None
     """Completes when the records are committed; None if there is nothing to wait for."""
     duplicate: bool = False
@@ -112,15 +110,8 @@ class ProduceService:
         self.slow_requests = SlowRequestLog()
         self.traffic = traffic or TrafficCounters()
         self._failed_batches = FailedBatches()
-        self._find = partitions.find
-        self._serve = partitions.serve
-        self._require_open = partitions.require_open
-        self._find_pending = partitions.find_pending
-        self._pending_logs = partitions.pending_logs
-        self._request_flush = partitions.request_flush
-        self._now_ms = clock.now_ms
-        self._now_wall_ms = clock.wall_ms
-        self._machine_ms = clock.shown_ms
+        self._partitions = partitions
+        self._clock = clock
 
     def append_records(
         self,
@@ -143,7 +134,7 @@ class ProduceService:
         validate, for a new partition whose log does not exist yet, or to verify a transaction.
         """
         return len(requests) > MAX_PARTITIONS_PER_STEP or any(
-            self._find_pending(caller, "Produce", request.topic, request.partition) is not None
+            self._partitions.find_pending(caller, "Produce", request.topic, request.partition) is not None
             or (may_take_long(request.batches) and self._slow_validation(caller, request) is not None)
             or (transaction is not None and self._unverified(caller, request) is not None)
             for request in requests
@@ -162,11 +153,8 @@ class ProduceService:
         """
         results: list[Produced] = []
         yield_budget = YieldBudget()
-        deadline_s = asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S
-        if transaction is not None:
-            await self._verify(caller, requests, transaction, deadline_s)
+        await self._prepare(caller, requests, transaction)
         for request in requests:
-            await self._wait_for_pending_log(caller, request, deadline_s)
             validate = self._slow_validation(caller, request) if may_take_long(request.batches) else None
             try:
                 validated = None if validate is None else await run_in_cpu_thread(validate)
@@ -184,20 +172,15 @@ class ProduceService:
         self, caller: Caller, first: PartitionBatches, transaction: ProducerTransaction | None
     ) -> Partition:
         """Return the partition for `append_published`, given the first batch. Raises the error for the client."""
-        if transaction is not None or self._pending_logs.identities:
-            deadline_s = asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S
-            await self._wait_for_pending_log(caller, first, deadline_s)
-            if transaction is not None:
-                await self._verify(caller, (first,), transaction, deadline_s)
-        partition = self.partition(caller, first)
-        partition.leader()
-        return partition
+        if transaction is not None or self._partitions.pending_logs.identities:
+            await self._prepare(caller, (first,), transaction)
+        return self.partition(caller, first)
 
     async def validate_each(
         self, partition: Partition, batches: Sequence[Buffer], yield_budget: YieldBudget, deadline_s: float
     ) -> tuple[dict[int, ValidatedBatches], dict[int, Produced]]:
         """Return the valid batches, and the refusals of the others, by their index. It stops at the deadline."""
-        config, times_ms = partition.log.config, (self._now_wall_ms(), self._machine_ms())
+        config, times_ms = partition.log.config, (self._clock.wall_ms(), self._clock.shown_ms())
         valid, invalid, now_s = {}, {}, asyncio.get_running_loop().time
         for index, batch in enumerate(batches):
             if index:
@@ -227,10 +210,10 @@ class ProduceService:
         data = batches if isinstance(batches, bytearray) else batches.data
         try:
             # The lease may have ended meanwhile.
-            self._serve(produced.topic, produced.partition)
-            self._require_open(partition)
+            self._partitions.serve(produced.topic, produced.partition)
+            self._partitions.require_open(partition)
             append = batches if transaction is None else _in_transaction(transaction, partition, data, batches)
-            appended = self._append(produced, partition, append, ACKS_ALL, self._now_wall_ms())
+            appended = self._append(produced, partition, append, ACKS_ALL, self._clock.wall_ms())
         except OttlaError as error:
             return self.refused(produced, error.with_traceback(None)) if is_one or error.retriable else None
         if is_one or not appended.duplicate:
@@ -239,18 +222,26 @@ class ProduceService:
             produced.done.cancel()
         return None
 
-    async def _verify(
-        self, caller: Caller, requests: Sequence[PartitionBatches], transaction: ProducerTransaction, deadline_s: float
+    async def _prepare(
+        self, caller: Caller, requests: Sequence[PartitionBatches], transaction: ProducerTransaction | None
     ) -> None:
-        """Verify all partitions with one call. A transaction has one producer, so the batches of others are refused."""
+        """Wait for the logs of new partitions, and verify a transaction for all partitions with one call.
+
+        Refusing a new partition's first batch and accepting the next one would reorder the records of a producer
+        without idempotence. After the deadline, the append reports the error.
+        """
         by_producer: dict[ProducerIdAndEpoch, list[Partition]] = {}
-        yield_budget = YieldBudget()
+        yield_budget, deadline_s = YieldBudget(), asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S
         for request in requests:
-            await self._wait_for_pending_log(caller, request, deadline_s)
-            if (unverified := self._unverified(caller, request)) is not None:
+            if pending := self._partitions.find_pending(caller, "Produce", request.topic, request.partition):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(deadline_s):
+                        await self._partitions.pending_logs.wait_while_pending(pending)
+            if transaction is not None and (unverified := self._unverified(caller, request)) is not None:
                 by_producer.setdefault(unverified[0], []).append(unverified[1])
             await yield_budget.pause()
-        if by_producer:
+        if transaction is not None and by_producer:
+            # A transaction has one producer, so the batches of others are refused.
             producer = next(iter(by_producer))
             await transaction.verify(by_producer[producer], producer)
 
@@ -258,31 +249,19 @@ class ProduceService:
         """Return where these batches would begin a transaction. None if they do not; the append finds all errors."""
         try:
             partition, header = self.partition(caller, request), parse_header(request.batches)
-            partition.leader()
         except OttlaError:
             return None
         producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
         is_needed = header.is_transactional and ProducerTransaction.needs_verification(partition, producer)
         return (producer, partition) if is_needed else None
 
-    async def _wait_for_pending_log(self, caller: Caller, request: PartitionBatches, deadline_s: float) -> None:
-        """Wait for the log of a new partition, instead of refusing the first batch and accepting the next one. That
-        would reorder the records of a producer without idempotence. After the deadline, the append reports the error.
-        """
-        pending = self._find_pending(caller, "Produce", request.topic, request.partition)
-        if pending is not None:
-            with suppress(TimeoutError):
-                async with asyncio.timeout_at(deadline_s):
-                    await self._pending_logs.wait_while_pending(pending)
-
     def _slow_validation(self, caller: Caller, request: PartitionBatches) -> Callable[[], ValidatedBatches] | None:
         """Return the slow validation of these batches. None if there is none to do; the append finds all errors."""
         try:
-            partition = self.partition(caller, request)
-            partition.leader()
+            config = self.partition(caller, request).log.config
         except OttlaError:
             return None
-        config, times_ms = partition.log.config, (self._now_wall_ms(), self._machine_ms())
+        times_ms = self._clock.wall_ms(), self._clock.shown_ms()
         if not takes_long(request.batches, config, min(times_ms)):
             return None
         return partial(validate_by_either_clock, request.batches, config, *times_ms)
@@ -314,7 +293,7 @@ class ProduceService:
                 # If the cause of that failure lasts, its error tells the client more.
                 partition.require_writable(acks_all=acks == ACKS_ALL)
                 raise _earlier_batch_failed(partition)
-            wall_ms, machine_ms = self._now_wall_ms(), self._machine_ms()
+            wall_ms, machine_ms = self._clock.wall_ms(), self._clock.shown_ms()
             if validated is None and abs(machine_ms - wall_ms) >= SKEW_MAX_MS:
                 validated = validate_by_either_clock(request.batches, partition.log.config, wall_ms, machine_ms)
             batches = request.batches if validated is None else validated
@@ -332,9 +311,9 @@ class ProduceService:
         self, produced: Produced, partition: Partition, batches: LeaderAppend, acks: int, wall_ms: int
     ) -> AppendInfo:
         appended = partition.append_as_leader(
-            batches, acks_all=acks == ACKS_ALL, now_wall_ms=wall_ms, now_ms=self._now_ms()
+            batches, acks_all=acks == ACKS_ALL, now_wall_ms=wall_ms, now_ms=self._clock.now_ms()
         )
-        produced.sync = self._request_flush(partition)
+        produced.sync = self._partitions.request_flush(partition)
         # In Kafka, the only replica shows a record as soon as it has acknowledged it, and tests rely on that.
         if acks == ACKS_ALL or (acks == ACKS_LEADER and len(partition.leader().replicas) == 1):
             produced.done = partition.committed(appended)
@@ -349,7 +328,6 @@ class ProduceService:
         counters.records_in += appended.end_offset - appended.base_offset
         counters.bytes_in += size
         produced.appended_ns = perf_counter_ns()
-        produced.name = partition.name
         produced.base_offset = appended.base_offset
         produced.duplicate = appended.duplicate
         produced.append_time_ms = appended.append_time_ms
@@ -375,15 +353,16 @@ class ProduceService:
         return _earlier_batch_failed(partition) if may_be_late and self._failed_batches.is_new_gap(sequences) else error
 
     def partition(self, caller: Caller, request: PartitionBatches) -> Partition:
-        """Return the partition to append to. Raises the error for the client."""
+        """Return the partition to append to, which this node leads. Raises the error for the client."""
         check_not_internal(request.topic, caller)
-        partition = self._find(caller, "Produce", request.topic, request.partition)
+        partition = self._partitions.find(caller, "Produce", request.topic, request.partition)
         if request.topic_id and request.topic_id != str(partition.identity.topic_id):
             raise TopicRecreatedError(
                 f"{request.topic} has the id {partition.identity.topic_id}, not {request.topic_id[:40]!r}: it was "
                 "deleted and recreated, so read its metadata again"
             )
-        self._require_open(partition)
+        self._partitions.require_open(partition)
+        partition.leader()
         return partition
 
     def refused(self, produced: Produced, error: OttlaError) -> Produced:
@@ -436,36 +415,29 @@ def call_when_replicated(
     results: Sequence[Produced], timeout_s: float, finished: Callable[[], None], traffic: TrafficCounters | None = None
 ) -> None:
     """Call `finished` once, when `ProduceService.wait_for_replicas` would return."""
-    waiting = [result.done for result in results if result.done is not None and not result.done.done()]
-    remaining = len(waiting)
+    waiting = dict.fromkeys([result.done for result in results if result.done is not None and not result.done.done()])
 
     def finish() -> None:
+        # After a timeout, the futures still call back.
+        waiting.clear()
         for result in results:
             if result.done is not None:
                 _set_outcome(result, timeout_s, traffic)
         finished()
 
-    def count_done(_: "asyncio.Future[None]") -> None:
-        nonlocal remaining
-        remaining -= 1
-        if remaining == 0:
-            timer.cancel()
-            finish()
-
-    def timed_out() -> None:
-        nonlocal remaining
-        # Futures that completed in this iteration would still call back.
-        remaining = 0
-        for done in waiting:
-            done.remove_done_callback(count_done)
-        finish()
+    def note_done(done: "asyncio.Future[None]") -> None:
+        if done in waiting:
+            del waiting[done]
+            if not waiting:
+                timer.cancel()
+                finish()
 
     if not waiting:
         finish()
         return
-    timer = asyncio.get_running_loop().call_later(timeout_s, timed_out)
+    timer = asyncio.get_running_loop().call_later(timeout_s, finish)
     for done in waiting:
-        done.add_done_callback(count_done)
+        done.add_done_callback(note_done)
 
 
 def _set_outcome(produced: Produced, waited_s: float, traffic: TrafficCounters | None) -> None:
@@ -475,8 +447,8 @@ def _set_outcome(produced: Produced, waited_s: float, traffic: TrafficCounters |
     # Requests that share a write share its future, so the shortest timeout ends them all.
     if done.cancel() or done.cancelled():
         error: BaseException | None = ReplicasTimedOutError(
-            f"{produced.name}: the in-sync replicas did not confirm within {waited_s:.1f} s; the records may still be "
-            f"committed, an idempotent producer can safely send them again"
+            f"{produced.topic}-{produced.partition}: the in-sync replicas did not confirm within {waited_s:.1f} s; the "
+            "records may still be committed, an idempotent producer can safely send them again"
         )
     else:
         error = done.exception()

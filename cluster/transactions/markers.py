@@ -101,7 +101,7 @@ class MarkerWriter:
                 wall_ms, now_ms = self._clock.wall_ms(), self._clock.now_ms()
                 appended = partition.append_as_leader(append, acks_all=True, now_wall_ms=wall_ms, now_ms=now_ms)
                 self._partitions.request_flush(partition)
-            return Produced(target.topic, target.partition, name=partition.name, done=partition.committed(appended))
+            return Produced(target.topic, target.partition, done=partition.committed(appended))
         except OttlaError as error:
             return Produced(target.topic, target.partition, error)
 

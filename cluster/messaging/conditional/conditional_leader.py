@@ -289,4 +289,4 @@ def _metadata_of(conflict: Conflict) -> tuple[tuple[str, str], ...]:
 def _commit_of(partition: Partition, base_offset: int, end_offset: int) -> Produced:
     """Return what waits until records that the log has already are committed in this leader epoch."""
     done = partition.committed(AppendInfo(base_offset, end_offset, partition.leader_epoch, duplicate=True))
-    return Produced(partition.topic, partition.identity.partition, None, base_offset, name=partition.name, done=done)
+    return Produced(partition.topic, partition.identity.partition, None, base_offset, done=done)

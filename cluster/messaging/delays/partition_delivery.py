@@ -121,19 +121,17 @@ class PartitionDelivery:
         for pending in sent:
             # The records may arrive even if the answer is lost.
             pending.known_until_ms = pending.known_until_ms or now_ms + KNOWN_MS
-        published = await self._context.publish.publish(
+        committed, error = await self._context.publish.publish(
             THIS_BROKER, topic.name, self._target.partition, batches, MAX_WAIT_S
         )
-        self._done(sent[: len(published.offsets)])
-        if published.error is None:
+        self._done(sent[:committed])
+        if error is None:
             return True
-        if published.error.retriable or published.error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        if error.retriable or error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             # The next attempt checks whether the topic was deleted.
-            raise published.error
-        refused = sent[len(published.offsets)]
-        await self._settle_refused(
-            refused, next(value for delivery, value in read if delivery is refused), published.error
-        )
+            raise error
+        refused = sent[committed]
+        await self._settle_refused(refused, next(value for delivery, value in read if delivery is refused), error)
         return True
 
     async def _settle_refused(self, delivery: PendingDelivery, value: DelayValue, error: OttlaError) -> None:

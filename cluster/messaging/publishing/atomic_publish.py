@@ -15,7 +15,7 @@ import msgspec
 from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.messaging.publishing.publish_service import Published, PublishService
+from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import PublishNotConfirmedError
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
@@ -165,23 +165,23 @@ class AtomicPublishService:
         """Append the batches and commit, or abort and raise the reason."""
         transactional_id = request.transactional_id
 
-        async def append(batch: PartitionBatches) -> Published:
+        async def append(batch: PartitionBatches) -> int | OttlaError:
             data = _transactional(batch.batches, producer)
-            return await self._publish.publish(
-                request.caller, batch.topic, batch.partition, (data,), timeout_s, transactional_id
+            return await self._publish.submit(
+                request.caller, batch.topic, batch.partition, data, timeout_s, None, transactional_id=transactional_id
             )
 
         batches = await request.batches(receipt.partition_counts)
         async with asyncio.TaskGroup() as tasks:
             appends = [tasks.create_task(append(batch)) async for batch in in_slices(batches)]
-        results = [task.result() for task in appends]
-        errors = [
-            _with_partition(result.error, batch)
-            for batch, result in zip(batches, results, strict=True)
-            if result.error is not None
-        ]
+        offsets, errors = [], []
+        for batch, task in zip(batches, appends, strict=True):
+            if isinstance(result := task.result(), OttlaError):
+                errors.append(_with_partition(result, batch))
+            else:
+                offsets.append(result)
         if not errors:
-            receipt = msgspec.structs.replace(receipt, offsets=tuple(result.offsets[0] for result in results))
+            receipt = msgspec.structs.replace(receipt, offsets=tuple(offsets))
         end = EndTransaction(
             transactional_id, producer, commit=not errors, bumps_epoch=True, receipt=msgspec.msgpack.encode(receipt)
         )

@@ -41,6 +41,6 @@ class AuditTopic:
         batches = [
             builder.build(producer_id=id_of(uuid4().hex), producer_epoch=0, base_sequence=0) for builder in builders
         ]
-        published = await self._publish.publish(AUDIT_WRITER, AUDIT_TOPIC, 0, batches, WRITE_S)
-        if published.error is not None:
-            raise published.error
+        _, error = await self._publish.publish(AUDIT_WRITER, AUDIT_TOPIC, 0, batches, WRITE_S)
+        if error is not None:
+            raise error

@@ -144,7 +144,10 @@ class PublishLeader:
                 results += written
             write = results[-1][0]
             if write.duplicate:
-                write.error = await _difference(partition, write.base_offset, sent.batches[index])
+                try:
+                    await check_repeat(partition, write.base_offset, sent.batches[index])
+                except OttlaError as error:
+                    write.error = error
             if write.error is not None:
                 if write.error.retriable:
                     break
@@ -193,11 +196,7 @@ class PublishLeader:
     def _end_round(self, round_number: int) -> None:
         if round_number == self._round and self._round_end is not None:
             self._round_end.cancel()
-            loop = self._loop
-            if loop.time() < self._next_round_s:
-                self._round_end = loop.call_at(self._next_round_s, self._begin_round)
-            else:
-                self._round_end = loop.call_soon(self._begin_round)
+            self._round_end = self._loop.call_at(self._next_round_s, self._begin_round)
 
     def _begin_round(self) -> None:
         if self._round_end is not None:
@@ -245,11 +244,3 @@ class PublishLeader:
                         before += header.records_count
             share.written.set_result(results)
         return write
-
-
-async def _difference(partition: Partition, offset: int, batch: bytes) -> OttlaError | None:
-    try:
-        await check_repeat(partition, offset, batch)
-    except OttlaError as error:
-        return error
-    return None

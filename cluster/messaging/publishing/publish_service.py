@@ -34,16 +34,6 @@ from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import ABOVE_MAXIMUM_REMEDY, MAX_MESSAGE_BYTES
 
 
-class Published(NamedTuple):
-    """The result of a publish request, as in `CommittedBatches`.
-
-    If the error is retriable, the same request may be sent again, to any node.
-    """
-
-    offsets: list[int]
-    error: OttlaError | None = None
-
-
 class PublishService:
     """Sends records to the leader of their partition, and sends them again if that leader is replaced."""
 
@@ -121,24 +111,16 @@ class PublishService:
         return self._settings.of(topic, self._metadata_view.image).log.max_message_bytes
 
     async def publish(
-        self,
-        caller: Caller,
-        topic: str,
-        partition: int,
-        batches: Sequence[bytes],
-        max_wait_s: float,
-        transactional_id: str | None = None,
-    ) -> Published:
-        """Return when all batches are committed, when one is refused permanently, or when the time is over."""
-        destination = _PartitionLeader(self._leaders, self._metadata_view, caller, topic, partition, transactional_id)
-        order, offsets = PublishOrder(), list[int]()
+        self, caller: Caller, topic: str, partition: int, batches: Sequence[bytes], max_wait_s: float
+    ) -> tuple[int, OttlaError | None]:
+        """Publish batches in order. Returns how many are committed, and the `Outcome` of the next one, if any."""
+        order = PublishOrder()
         try:
-            for outcome in [self.rounds.submit(destination, batch, len(batch), max_wait_s, order) for batch in batches]:
-                result = await outcome
-                if isinstance(result, OttlaError):
-                    return Published(offsets, result)
-                offsets.append(result)
-            return Published(offsets)
+            outcomes = [self.submit(caller, topic, partition, batch, max_wait_s, order) for batch in batches]
+            for count, outcome in enumerate(outcomes):
+                if isinstance(result := await outcome, OttlaError):
+                    return count, result
+            return len(batches), None
         finally:
             order.stop_sending()
 
@@ -151,13 +133,16 @@ class PublishService:
         max_wait_s: float,
         order: PublishOrder | None,
         topic_id: str = "",
+        transactional_id: str | None = None,
     ) -> Outcome:
         """Begin to publish a batch, after the caller's earlier ones for this partition.
 
         With `topic_id`, a topic that has another id refuses it.
         """
-        destination = _PartitionLeader(self._leaders, self._metadata_view, caller, topic, partition, None, topic_id)
-        return self.rounds.submit(destination, batch, len(batch), max_wait_s, order)
+        leader = _PartitionLeader(
+            self._leaders, self._metadata_view, caller, topic, partition, transactional_id, topic_id
+        )
+        return self.rounds.submit(leader, batch, len(batch), max_wait_s, order)
 
 
 class _PartitionLeader(NamedTuple):
@@ -168,8 +153,8 @@ class _PartitionLeader(NamedTuple):
     caller: Caller
     topic: str
     partition: int
-    transactional_id: str | None = None
-    topic_id: str = ""
+    transactional_id: str | None
+    topic_id: str
 
     @property
     def name(self) -> str:

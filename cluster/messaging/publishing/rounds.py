@@ -344,10 +344,7 @@ class PublishRounds:
     def _set_ready(self, queue: _Queue) -> None:
         queue.timer = None
         if not self._ready:
-            if self._loop.time() < self._next_round_s:
-                self._loop.call_at(self._next_round_s, self._begin_round)
-            else:
-                self._loop.call_soon(self._begin_round)
+            self._loop.call_at(self._next_round_s, self._begin_round)
         self._ready[queue] = None
 
     def _begin_round(self) -> None:

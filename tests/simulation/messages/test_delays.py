@@ -139,7 +139,7 @@ def when_appended(death: Death, patch: pytest.MonkeyPatch) -> None:
 
     async def appended(self: PublishLeader, sent: Any) -> Any:
         found = await append(self, sent)
-        await death.here(self._produce._find.__self__._node_id)  # type: ignore[attr-defined]
+        await death.here(self._produce._partitions._node_id)
         return found
 
     patch.setattr(PublishLeader, "handle_rpc", appended)
