@@ -13,6 +13,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
 from ottla.database import tables
 from ottla.database.errors import DatabaseError
+from ottla.migrations.sql_tables import convert_tables, require_todays_tables
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,7 +29,7 @@ class Database:
 
     Args:
         where: An SQLAlchemy URL, or your own engine. The connection is opened on first use.
-        create_tables: Whether missing tables are created on first use. False leaves them to migrations.
+        create_tables: Whether tables are created or converted on first use. False leaves that to migrations.
 
     Raises:
         DatabaseError: The URL is invalid, its driver is missing, or the database is not supported.
@@ -40,7 +41,7 @@ class Database:
     def __init__(self, where: str | URL | Engine | AsyncEngine, *, create_tables: bool = True) -> None:
         self._owns_engine = isinstance(where, str | URL)
         self._engine = _engine(where) if isinstance(where, str | URL) else where
-        self._has_tables = not create_tables
+        self._may_create, self._has_tables = create_tables, False
         # Handlers may fill asyncio's default threads for minutes.
         self._threads = ThreadPoolExecutor(THREADS_MAX, "ottla-database")
         _check(self._engine.url)
@@ -61,9 +62,10 @@ class Database:
         self._has_tables = True
 
     async def prepare(self) -> None:
-        """Create the missing tables, unless that has been done or is left to migrations."""
+        """Create the missing tables, unless that has been done. If it is left to migrations, refuse old tables."""
         if not self._has_tables:
-            await self.create_tables()
+            await self._run(_create_tables if self._may_create else require_todays_tables)
+            self._has_tables = True
 
     async def run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a function in its own transaction. Raises the errors of the function, and SQLAlchemyError or OSError."""
@@ -129,4 +131,5 @@ def _create_tables(connection: Connection) -> None:
         connection.execute(select(func.pg_advisory_xact_lock(CREATION_LOCK)))
     elif not getattr(connection.connection.driver_connection, "in_transaction", False):
         connection.exec_driver_sql("BEGIN IMMEDIATE")
+    convert_tables(connection)
     tables.metadata.create_all(connection)

@@ -12,6 +12,7 @@ from ottla.common.durations import Duration, milliseconds
 from ottla.database.errors import DatabaseError
 from ottla.database.sessions import Asynchronous, Blocking, present
 from ottla.database.tables import add_new, inbox
+from ottla.migrations.sql_tables import OldInboxRows, explaining_old_inbox
 
 PURGE_EVERY = 100
 """Old rows are deleted once per this many messages."""
@@ -52,6 +53,7 @@ class Inbox:
         self._group = group
         self._keep = timedelta(milliseconds=milliseconds(keep, "Inbox(keep)"))
         self._calls = count()
+        self._old_rows = OldInboxRows(inbox, group)
 
     @overload
     def first_time(self, session: Blocking, message: Received) -> bool: ...
@@ -74,10 +76,11 @@ class Inbox:
         connection = current if isinstance(current, Connection) else current.connection()
         now = datetime.now(UTC)
         # The insert comes first: SQLite does not wait for its write lock in a transaction that has already read.
-        is_new = add_new(connection, inbox, group_id=self._group, message_id=message.id, seen_at=now)
+        with explaining_old_inbox(connection):
+            is_new = add_new(connection, inbox, group_id=self._group, message_id=message.id, seen_at=now)
         if next(self._calls) % PURGE_EVERY == 0:
             self._purge(connection, now)
-        return is_new
+        return is_new and not self._old_rows.has_message(connection, message)
 
     def _purge(self, connection: Connection, now: datetime) -> None:
         """Delete some old rows, except those that another transaction is deleting."""
