@@ -50,11 +50,10 @@ def level_advice(level: int, supported: Iterable[int]) -> list[str]:
     possible = min(supported, default=0)
     if possible <= level:
         return []
-    command = f"`ottla cluster raise-level {possible}`"
     return [
         (
-            f"All nodes support metadata level {possible}. Once you no longer need to roll back to the previous "
-            f"release, run {command}"
+            f"All nodes support metadata level {possible}. `ottla cluster raise-level {possible}` raises it for good: "
+            "releases without that level can then no longer run this cluster."
         )
     ]
 
