@@ -25,6 +25,9 @@ def _run_command() -> None:
     import gc
     import signal
 
+    from ottla.common.hidden_settings import hide_values
+
+    hide_values()
     # A shell starts background commands with SIGINT ignored.
     while_running = signal.getsignal(signal.SIGINT)
     otherwise = _exit_interrupted if while_running is signal.default_int_handler else while_running

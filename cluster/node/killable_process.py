@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ottla.cluster.node.pid_file import read_pid_file, start_stamp, write_pid_file
+from ottla.common.hidden_settings import without_values
 
 HELPER = (sys.executable, "-I", "-S", str(Path(__file__).with_name("lab_helper.py")))
 KILLED = 128 + signal.SIGKILL
@@ -34,8 +35,8 @@ class KillableProcess:
             if pid_file and read_pid_file(pid_file) == (os.getpid(), start_stamp(os.getpid())):
                 node = [sys.executable, "-m", "ottla", "server", "--config", str(self._config)]
                 node += [part for assignment in self._assignments for part in ("--set", assignment)]
-                command = [*HELPER, "start", str(restart_after_s), *node]
-                write_pid_file(pid_file, subprocess.Popen(command, start_new_session=True).pid)
+                command, environment = without_values([*HELPER, "start", str(restart_after_s), *node])
+                write_pid_file(pid_file, subprocess.Popen(command, env=environment, start_new_session=True).pid)
         finally:
             # Unlike SIGKILL, this also works for the first process of a container.
             os._exit(KILLED)

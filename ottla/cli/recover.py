@@ -13,7 +13,6 @@ import typer
 from ottla.cli import common
 from ottla.cli.terminal import echo
 from ottla.common.platforms import require_node_support
-from ottla.common.process_title import hide_settings
 from ottla.common.wording import counted
 
 if TYPE_CHECKING:
@@ -45,7 +44,6 @@ def recover(
     Examples: ottla quorum recover --config node1.toml; docker compose run --rm node1 quorum recover
     """
     require_node_support()
-    hide_settings("ottla quorum recover", set_ or [])
     common.guarded(lambda: asyncio.run(_recover(config, set_ or [], look=look, yes=yes, json=json)))
 
 

@@ -9,7 +9,6 @@ import typer
 
 from ottla.cli import common
 from ottla.common.platforms import require_node_support
-from ottla.common.process_title import hide_settings
 
 
 def server(
@@ -44,7 +43,6 @@ def server(
     Example: ottla server --config node.toml --nodes auto
     """
     require_node_support()
-    hide_settings("ottla server" + f" --config {config}" * bool(config) + f" --nodes {nodes}" * bool(nodes), set_ or [])
     common.guarded(lambda: _run(config, set_ or [], nodes))
 
 

@@ -1,19 +1,10 @@
-"""Changes what `ps` shows of this process to all users of the machine."""
+"""Names a forked node, which `ps` would show with the command line of its parent."""
 
 import os
-import sys
-from collections.abc import Sequence
 from pathlib import Path
 
 _ARGUMENTS_START, _ARGUMENTS_END = 45, 46
 """The fields of /proc/self/stat with the memory of the command line, counted from the process state (proc(5))."""
-
-
-def hide_settings(command: str, assignments: Sequence[str]) -> None:
-    """Remove the values of `--set` from the title, on Linux. All go, because any of them may contain a secret."""
-    if assignments and sys.platform == "linux":
-        keys = [key for key, equals, _ in (assignment.partition("=") for assignment in assignments) if equals]
-        set_title(" --set ".join([command, *keys]))
 
 
 def set_title(title: str) -> None:

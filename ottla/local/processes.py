@@ -13,6 +13,7 @@ import psutil
 
 from ottla.cluster.node.pid_file import read_pid_file, start_stamp, write_pid_file
 from ottla.common.commands import command_line
+from ottla.common.hidden_settings import without_values
 from ottla.local.errors import LocalClusterError
 from ottla.local.forking import can_fork, fork_node
 from ottla.local.layout import LocalNode
@@ -55,8 +56,11 @@ def _spawn(node: LocalNode, settings: Sequence[str]) -> int:
     arguments = [sys.executable, "-m", "ottla", "server", "--config", str(node.config)]
     for setting in settings:
         arguments += ["--set", setting]
+    arguments, environment = without_values(arguments)
     with node.log.open("ab") as log:
-        process = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        process = subprocess.Popen(
+            arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment, start_new_session=True
+        )
     _children[process.pid] = process.poll
     return process.pid
 

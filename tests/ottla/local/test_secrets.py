@@ -1,5 +1,7 @@
 """Neither `git add .` nor `ps` picks up a secret."""
 
+import json
+import re
 import shutil
 import subprocess
 import sys
@@ -8,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.cli.security import users
 from ottla.local.layout import write_configs
 from tests.support.timeouts import LIMIT_S
 
@@ -59,20 +62,30 @@ def test_an_empty_working_directory_can_become_a_project(project: Path, monkeypa
     assert addable(project) == {"new/.gitignore", "new/app.py"}
 
 
+@pytest.mark.parametrize("name", ["anna.toml", "#a[1]*.toml"])
+def test_a_saved_client_configuration_is_ignored(project: Path, name: str) -> None:
+    users._report("anna", "created", None, users._ConfigFile(project / name, users.Secret("tiger")), json=False)
+    assert (project / name).read_text() == "tiger"
+    assert addable(project) == {".gitignore"}
+
+
 SERVER_THAT_PRINTS_ITS_TITLE = """
-from pathlib import Path
+import json, os, psutil
 from ottla.__main__ import main
 from ottla.cli import server
-title = Path("/proc/self/cmdline")
-server._run = lambda _file, assignments, _nodes: print(title.read_text().rstrip("\\0"), *assignments)
+def run(_file, assignments, _nodes):
+    print(json.dumps([psutil.Process().cmdline(), assignments, dict(os.environ)]))
+server._run = run
 main()
 """
+SECRETS = ["first.admin.password=tiger=ü", "ssl.keystore.key=" + "tiger\n" * 5000]
 
 
-@pytest.mark.needs("linux")
-@pytest.mark.parametrize("option", [["--set", "first.admin.password=tiger"], ["--set=first.admin.password=tiger"]])
-def test_the_title_of_a_node_has_no_values_of_settings(option: list[str]) -> None:
-    command = [sys.executable, "-c", SERVER_THAT_PRINTS_ITS_TITLE, "server", "--config", "n.toml", *option]
+@pytest.mark.parametrize("options", [["--set", SECRETS[0], "--set", SECRETS[1]], [f"--set={each}" for each in SECRETS]])
+def test_the_title_of_a_node_has_no_values_of_settings(options: list[str]) -> None:
+    command = [sys.executable, "-c", SERVER_THAT_PRINTS_ITS_TITLE, "server", "--config", "n.toml", *options]
     done = subprocess.run(command, check=True, capture_output=True, text=True, timeout=LIMIT_S)
-    title, _, setting = done.stdout.strip().rpartition(" ")
-    assert (title, setting) == ("ottla server --config n.toml --set first.admin.password", "first.admin.password=tiger")
+    title, assignments, inherited = json.loads(done.stdout)
+    assert re.search("server --config n.toml --set.first.admin.password --set.ssl.keystore.key$", " ".join(title))
+    assert assignments == SECRETS
+    assert "tiger" not in str(inherited)
