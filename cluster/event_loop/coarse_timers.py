@@ -20,7 +20,14 @@ class TimedWait(Protocol):
         """End the wait: its time is over."""
 
 
-Due = dict[TimedWait, None]
+class Due(dict[TimedWait, None]):
+    """The waits that end in one tick. They share it, so that a wait needs no timer object of its own."""
+
+    __slots__ = ()
+
+    def cancel(self, waiting: TimedWait) -> None:
+        """Do not end this wait; no error if it has ended."""
+        self.pop(waiting, None)
 
 
 class CoarseTimers:
@@ -29,15 +36,15 @@ class CoarseTimers:
     def __init__(self, per_tick: int = TIMEOUTS_PER_TICK) -> None:
         self._per_tick = per_tick
         self._due: dict[int, Due] = {}
-        self._ticks: list[int] = []
+        self._ticks: list[int] = []  # A heap of the keys of `_due`.
         self._timer: asyncio.TimerHandle | None = None
 
     def add(self, waiting: TimedWait, now_s: float, wait_s: float) -> Due:
-        """Call `on_timeout` after `wait_s`, unless `waiting` is removed from the returned dict first."""
+        """Call `on_timeout` after `wait_s`, unless `cancel(waiting)` is called on the result first."""
         tick = int((now_s + wait_s) / TICK_S) + 1
         due = self._due.get(tick)
         if due is None:
-            due = self._due[tick] = {}
+            due = self._due[tick] = Due()
             heappush(self._ticks, tick)
             if self._ticks[0] == tick:
                 self._wake_up_at(tick)

@@ -159,7 +159,7 @@ class TimedQueue:
         """Make room for other calls. Does nothing for a call that is not in the queue."""
         self.calls.remove_call(call)
         if due := self._timed.pop(call, None):
-            due.pop(call, None)
+            due.cancel(call)
         if self.calls.turns:
             self._admit_calls()
 
@@ -172,7 +172,7 @@ class TimedQueue:
         admitted, too_slow = self.calls.admit_calls(self._loop.time())
         for call in admitted:
             if due := self._timed.pop(call, None):
-                del due[call]
+                due.cancel(call)
             call.begin_reading()
         for call in too_slow:
             self._refuse(call, RefusalReason.SLOW_REQUEST)

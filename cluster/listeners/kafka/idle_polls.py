@@ -200,7 +200,7 @@ class IdlePollWait:
         self._due = polls.timers.add(self, client.active_s, poll.wait_s)
 
     def _on_commit(self) -> None:
-        self._due.pop(self, None)
+        self._due.cancel(self)
         self._remove_callbacks()
         self._client.idle_poll_ended(self, None)
 

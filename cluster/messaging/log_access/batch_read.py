@@ -26,7 +26,7 @@ class BatchRead:
         self._node = dependencies
         self._query = query
         self._changed = asyncio.Event()
-        self._due: Due = {}
+        self._due = Due()
         self.high_watermark = -1
         """As last seen while the read found no records. If it is above the offset, an open transaction holds them."""
 
@@ -87,7 +87,7 @@ class BatchRead:
             await self._changed.wait()
         finally:
             replica.on_commit.discard(self._changed.set)
-            self._due.pop(self, None)
+            self._due.cancel(self)
 
     def _schedule_check(self) -> None:
         now_s = asyncio.get_running_loop().time()

@@ -51,7 +51,7 @@ async def test_a_removed_timer_does_not_fire() -> None:
     ended: list[tuple[float, Sleeper]] = []
     timetable, stays, goes = CoarseTimers(), Sleeper(ended), Sleeper(ended)
     timetable.add(stays, 0.0, 0.1)
-    del timetable.add(goes, 0.0, 0.1)[goes]
+    timetable.add(goes, 0.0, 0.1).cancel(goes)
     await asyncio.sleep(1)
     assert [each for _, each in ended] == [stays]
 

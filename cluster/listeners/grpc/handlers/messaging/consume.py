@@ -333,7 +333,7 @@ class _ConsumeSession:
 
     def stop_keepalives(self) -> None:
         """Stop sending keepalives."""
-        self._keepalive.pop(self, None)
+        self._keepalive.cancel(self)
 
     async def _wait_for_more(self) -> bool:
         """Wait for more records for a client that can only read. Returns whether the time is up."""

@@ -173,7 +173,7 @@ class _ReadSession:
         try:
             await self._reader.changed.wait()
         finally:
-            due.pop(self, None)
+            due.cancel(self)
 
     def on_timeout(self) -> None:
         """End the wait for changes."""
