@@ -50,7 +50,7 @@ class BackedUpCluster(TopicCluster):
             while (status := await self.broker.object_storage.status()).sources or status.downloading_partitions:  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
 
-    async def verify(self, point: RestorePoint, url: str = URL) -> list[str]:
+    async def problems_of(self, point: RestorePoint, url: str = URL) -> list[str]:
         verify, problems = self.broker.object_storage.runtime.verifier.verify, []
         position: tuple[int, int] | None = (0, 0)
         while position is not None:

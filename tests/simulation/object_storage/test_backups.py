@@ -229,13 +229,13 @@ async def test_only_old_objects_that_nothing_names_are_deleted() -> None:
         del cluster.stores.objects[f"{URL}/{point.key}"]
         await cluster.configure({"backup.retention.ms": "0"}, None)
         assert await collect_garbage(cluster, after_a_day=False)
-        assert not await cluster.verify(await cluster.back_up())
+        assert not await cluster.problems_of(await cluster.back_up())
         await cluster.fill(range(60, 62))
         await cluster.back_up()
         await cluster.delete_before(62)
         await collect_garbage(cluster, after_a_day=False)
         assert ["/60-62-" in key for key in cluster.objects()] == [True]
-        assert not await neighbour.verify(neighbours_point)
+        assert not await neighbour.problems_of(neighbours_point)
 
 
 async def test_objects_whose_commits_are_lost_with_the_quorum_are_found() -> None:

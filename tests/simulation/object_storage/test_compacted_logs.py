@@ -10,6 +10,8 @@ from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, Backed
 pytestmark = pytest.mark.virtual_time
 
 PAUSED = {"min.compaction.lag.ms": "3600000"}
+FIRST_UPLOAD, GAP, END = range(4), range(4, 6), 40
+"""Offsets: those that the first objects have, those that the second leader lacks, and the end of all writes."""
 
 
 async def create_without_node_3(cluster: BackedUpCluster) -> None:
@@ -28,6 +30,7 @@ async def compact(cluster: BackedUpCluster, offsets: range) -> None:
 
 
 async def elect_a_copy(cluster: BackedUpCluster, *, others: list[int]) -> None:
+    """Let node 3 lead. It copies the compacted log, so it has never compacted anything itself."""
     await cluster.start(3)
     await until(lambda: 3 in cluster.replica().leader().isr, LIMIT_S, "the copy")
     await cluster.kill(*others)
@@ -40,9 +43,9 @@ async def require_repair(cluster: BackedUpCluster, *, lost: list[str]) -> None:
     point, records = await cluster.back_up(), await cluster.read()
     for key in lost:
         del cluster.stores.objects[key]
-    assert await cluster.verify(point)
+    assert await cluster.problems_of(point) != []
     await cluster.until_healthy()
-    assert not await cluster.verify(await cluster.back_up())
+    assert await cluster.problems_of(await cluster.back_up()) == []
     async with restored(cluster) as successor:
         assert (await successor.read()).items() >= records.items()
 
@@ -50,10 +53,10 @@ async def require_repair(cluster: BackedUpCluster, *, lost: list[str]) -> None:
 async def test_a_lost_object_is_uploaded_again_although_its_last_batch_was_removed() -> None:
     async with backed_up_cluster(5) as cluster:
         await create_without_node_3(cluster)
-        await cluster.fill(range(4))
+        await cluster.fill(FIRST_UPLOAD)
         await cluster.back_up()
         first_objects = cluster.objects()
-        await compact(cluster, range(4, 40))
+        await compact(cluster, range(FIRST_UPLOAD.stop, END))
         await elect_a_copy(cluster, others=[1, 2])
         await require_repair(cluster, lost=first_objects)
 
@@ -61,17 +64,18 @@ async def test_a_lost_object_is_uploaded_again_although_its_last_batch_was_remov
 async def test_a_backup_is_replaced_although_the_batch_before_a_gap_was_removed() -> None:
     async with backed_up_cluster(5) as cluster:
         await create_without_node_3(cluster)
-        await cluster.fill(range(4))
+        await cluster.fill(FIRST_UPLOAD)
+        # Only node 1 and the store get the next records. Node 2 then leads without them, which leaves a gap.
         await cluster.kill(2)
-        await cluster.fill(range(4, 6))
+        await cluster.fill(GAP)
         await cluster.back_up()
         await cluster.kill(1)
         await cluster.start(2)
-        await compact(cluster, range(6, 40))
+        await compact(cluster, range(GAP.stop, END))
         # Once the backup has a compacted log, a repair uploads the whole log, in parts that end at the gaps.
         await cluster.back_up()
         await elect_a_copy(cluster, others=[2])
         await cluster.back_up()
         assert cluster.replica().remote.compacted_offset > 0
-        assert cluster.replica().remote.gaps == ((4, 6),)
+        assert cluster.replica().remote.gaps == ((GAP.start, GAP.stop),)
         await require_repair(cluster, lost=cluster.objects()[-1:])

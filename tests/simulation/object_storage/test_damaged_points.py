@@ -81,15 +81,15 @@ async def test_a_damaged_manifest_stays_noted_although_a_newer_restore_point_doe
             await cluster.until_remote(12)
         objects = dict(cluster.stores.objects)
         damage_manifest(cluster, 8)
-        assert await cluster.verify(old)
+        assert await cluster.problems_of(old)
         await cluster.until_healthy()
-        assert not await cluster.verify(new)
+        assert not await cluster.problems_of(new)
         assert [await is_damaged(cluster, point) for point in (before, old)] == [False, True]
         assert not await is_damaged(cluster, await cluster.back_up())
         assert not await cluster.problems()
         assert records == "deleted" or await cluster.read() == numbered(range(24))
         cluster.stores.objects |= objects
-        assert not await cluster.verify(old)
+        assert not await cluster.problems_of(old)
         assert not await is_damaged(cluster, old)
 
 
@@ -126,8 +126,8 @@ async def test_an_object_that_stands_in_for_a_lost_one_does_not_end_its_note() -
         while cluster.objects():
             cluster.lose_object(0)
         await chains.begin_chain(URL, chain.folder, chunks[:1], 0, 0)
-        assert await cluster.verify(old)
-        assert len(await cluster.verify(new)) == 1
+        assert await cluster.problems_of(old)
+        assert len(await cluster.problems_of(new)) == 1
         assert await is_damaged(cluster, old)
 
 
@@ -138,7 +138,7 @@ async def test_a_restore_point_whose_own_object_was_found_damaged_is_listed_as_d
         data, modified_ms = cluster.stores.objects[key := f"{URL}/{points[2].key}"]
         cluster.stores.objects[key] = data[:-1], modified_ms
         with pytest.raises(DamagedObjectError):
-            await cluster.verify(points[2])
+            await cluster.problems_of(points[2])
         assert [point for point in points if await is_damaged(cluster, point)] == [points[2]]
         cluster.stores.objects[key] = data, modified_ms
         assert not await is_damaged(cluster, points[2])
@@ -160,7 +160,7 @@ async def test_the_restore_points_of_a_deleted_topic_and_of_its_copy_show_their_
         await cluster.change(q.DeleteTopics(names=(TOPIC,)))
         intact += await idle_points()
         cluster.lose_object(0, only_a_bit=True)
-        assert found_by == "restore" or await cluster.verify(damaged[-1])
+        assert found_by == "restore" or await cluster.problems_of(damaged[-1])
         await cluster.restore(topic=TOPIC, new_name="copy")
         await cluster.until_problem("accept-loss")
         damaged.append(await cluster.back_up())
@@ -224,7 +224,7 @@ async def test_the_previous_store_shows_a_loss_that_is_found_after_the_change(
         if is_read_only:
             refuse_writes(monkeypatch, URL)
         await cluster.configure({"remote.storage.url": NEW_URL}, None)
-        assert await (cluster.accept_losses() if found_by == "copy" else cluster.verify(damaged))
+        assert await (cluster.accept_losses() if found_by == "copy" else cluster.problems_of(damaged))
         await cluster.until_independent()
 
         async def assert_shown(cluster: BackedUpCluster) -> None:
@@ -251,11 +251,11 @@ async def test_a_backup_is_not_healthy_while_it_needs_the_previous_store_and_sho
         (problem,) = await cluster.problems()
         assert f"needs objects in {URL} that no listing checks" in problem
         cluster.lose_object(1, only_a_bit=True)
-        assert await cluster.verify(point)
+        assert await cluster.problems_of(point)
         assert "lost" in "".join(await cluster.problems())
         monkeypatch.setattr(Repairs, "next_copy", next_copy)
         await cluster.until_healthy()
-        assert not await cluster.verify(await cluster.back_up(), NEW_URL)
+        assert not await cluster.problems_of(await cluster.back_up(), NEW_URL)
 
 
 @pytest.mark.parametrize("damaged_url", [URL, NEW_URL])
@@ -269,7 +269,7 @@ async def test_each_of_two_copies_of_a_store_has_its_own_losses(damaged_url: str
         await cluster.configure({"remote.storage.url": NEW_URL}, None)
         del objects[key.replace(URL, damaged_url)]
         for url in (URL, NEW_URL, URL):
-            assert bool(await cluster.verify(point, url)) == (url == damaged_url)
+            assert bool(await cluster.problems_of(point, url)) == (url == damaged_url)
         assert [url for url in (URL, NEW_URL) if await is_damaged(cluster, point, url)] == [damaged_url]
 
 

@@ -146,7 +146,7 @@ class Disasters:
         async with asyncio.timeout(10 * LIMIT_S):
             while True:
                 point = await cluster.back_up()
-                damage = await cluster.verify(point, self.url)
+                damage = await cluster.problems_of(point, self.url)
                 status = await cluster.broker.object_storage.status()
                 assert not damage or await cluster.problems() or status.restore_point_ms != point.time_ms
                 if not status.sources and not await cluster.problems() and not damage:

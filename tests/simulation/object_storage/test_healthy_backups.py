@@ -172,10 +172,10 @@ async def test_a_verification_ends_the_damage_of_a_restore_point_whose_objects_a
         point, objects = await cluster.back_up(), dict(cluster.stores.objects)
         await cluster.change(q.DeleteTopics(names=(TOPIC,)))
         cluster.lose_object(1)
-        assert await cluster.verify(point)
+        assert await cluster.problems_of(point)
         assert any(await states(admin))
         cluster.stores.objects |= objects
-        assert not await cluster.verify(point)
+        assert not await cluster.problems_of(point)
         assert not any(await states(admin))
 
 
@@ -261,7 +261,7 @@ async def test_exactly_the_restore_points_that_need_a_lost_object_are_damaged(en
             await cluster.until_remote(60)
         index = next(i for i, key in enumerate(cluster.objects()) if (ObjectName.parse(key) or (0,))[0] == 20)
         lost, before = cluster.lose_object(index, only_a_bit=only_a_bit), len(await states(admin))
-        assert await cluster.verify(point)
+        assert await cluster.problems_of(point)
         if end == "accepted":
             await cluster.accept_losses()
         elif end == "deleted":

@@ -45,7 +45,7 @@ async def test_a_lost_object_is_uploaded_again_from_the_disk(remote: int, only_a
         point = await cluster.back_up()
         cluster.lose_object(-2, only_a_bit=only_a_bit)
         if found_by == "verify":
-            assert await cluster.verify(point)
+            assert await cluster.problems_of(point)
             assert await cluster.problems()
             # The next listing of the store may come after the repair, and it does not notice a changed bit.
             assert cluster.broker.image.last_restore_point.is_damaged
@@ -106,7 +106,7 @@ async def test_a_loss_stays_until_it_is_accepted_and_does_not_keep_the_disk_full
         while (lost := cluster.lose_object(-1)).start >= local_start:
             pass
         assert local_start in lost, "an object begins before the local log and ends in it"
-        assert await cluster.verify(point)
+        assert await cluster.problems_of(point)
         await cluster.configure(TIERED)
         await cluster.until_remote(80)
         await cluster.restart_all()
@@ -134,7 +134,7 @@ async def test_a_loss_ends_when_its_objects_are_back_however_many_there_are() ->
         point, objects = await cluster.back_up(), dict(cluster.stores.objects)
         for index in range(LOSSES_MAX + 3):
             cluster.lose_object(index, only_a_bit=False)
-        assert len(await cluster.verify(point)) > LOSSES_MAX
+        assert len(await cluster.problems_of(point)) > LOSSES_MAX
         await cluster.until_problem("accept-loss")
         assert len(cluster.replica().remote.losses) == LOSSES_MAX
         cluster.stores.objects |= objects
@@ -148,7 +148,7 @@ async def test_a_repair_that_does_not_arrive_intact_replaces_nothing() -> None:
         point, chains = await cluster.back_up(), cluster.replica().remote.chains
         cluster.stores.damage_rate = 1
         cluster.lose_object(0, only_a_bit=True)
-        await cluster.verify(point)
+        await cluster.problems_of(point)
         await cluster.until_problem("has not arrived intact")
         assert cluster.replica().remote.chains == chains
 
@@ -187,7 +187,7 @@ async def test_a_store_works_under_a_new_url(old_store: str) -> None:
         assert old_store != "moved" or len(cluster.objects()) == len(keys), "nothing is uploaded again"
         await cluster.restart_all()
         assert await cluster.read() == numbered(range(80))
-        assert not await cluster.verify(await cluster.back_up(), "gs://new")
+        assert not await cluster.problems_of(await cluster.back_up(), "gs://new")
 
 
 async def test_a_deleted_topic_is_restored_from_the_previous_store() -> None:

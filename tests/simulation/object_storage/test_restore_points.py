@@ -153,7 +153,7 @@ async def test_an_erased_value_does_not_return(where: str) -> None:
             await cluster.back_up()
             await cluster.restore(topic=TOPIC, new_name="later")
         assert "secret" not in (await cluster.read(TOPIC if where == "tiered" else "later")).values()
-        assert not await cluster.verify(earlier)
+        assert not await cluster.problems_of(earlier)
 
 
 async def test_the_operator_chooses_between_the_topics_that_had_a_name() -> None:

@@ -55,7 +55,7 @@ async def test_throttling_is_waited_out(nodes: int, partitions: int, requests_pe
         cluster.stores.requests_per_s = requests_per_s
         for number in range(partitions):
             await cluster.fill(range(2), number=number)
-        assert await cluster.verify(await cluster.back_up()) == []
+        assert await cluster.problems_of(await cluster.back_up()) == []
         assert cluster.stores.throttled
         await assert_no_failures(cluster)
         async with restored(cluster) as successor:
@@ -70,7 +70,7 @@ async def test_small_partitions_are_verified_at_the_same_time() -> None:
         point = await cluster.back_up()
         cluster.lose_object(0)
         cluster.stores.latency_s, began_s = 1.0, now_s()
-        assert len(await cluster.verify(point)) == 1
+        assert len(await cluster.problems_of(point)) == 1
         assert now_s() - began_s < 20
 
 

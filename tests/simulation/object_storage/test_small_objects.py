@@ -68,7 +68,7 @@ async def test_small_objects_are_read_verified_and_restored_many_at_a_time(monke
                 )
                 offset = max(offset, fetched.next_offset)
 
-        read_s, verify_s = await seconds(consume()), await seconds(cluster.verify(point))
+        read_s, verify_s = await seconds(consume()), await seconds(cluster.problems_of(point))
         print(f"a year is read in {read_s * YEAR / WEEK:.0f} s, 1,000 weeks are verified in {verify_s * 1000:.0f} s")
         assert (read_s * YEAR / WEEK < 180, verify_s * 1000 < 3600) == (True, True)
         async with restored(cluster, "") as successor:

@@ -207,7 +207,7 @@ async def test_all_records_move_to_a_new_store() -> None:
         for key in [key for key in cluster.stores.objects if key.startswith("s3:")]:
             del cluster.stores.objects[key]
         point = await cluster.back_up()
-        assert (point.size_bytes, await cluster.verify(point, "gs://new")) == (old.size_bytes, [])
+        assert (point.size_bytes, await cluster.problems_of(point, "gs://new")) == (old.size_bytes, [])
         assert await cluster.read() == numbered(range(60))
 
 
@@ -236,7 +236,7 @@ async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, in
                 errors[offset] = str(error)
         assert errors or fault == "first byte"
         assert all(name.base_offset <= offset < name.end_offset and key in text for offset, text in errors.items())
-        assert [key in problem for problem in await cluster.verify(point)] == [True] * bool(errors)
+        assert [key in problem for problem in await cluster.problems_of(point)] == [True] * bool(errors)
 
 
 async def test_a_damaged_log_is_not_uploaded() -> None:
