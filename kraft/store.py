@@ -62,7 +62,8 @@ class RaftStore:
         self._log = log
         self._synced_end = synced_end.SyncedEnd(disk, folder)
         self._hard_state = hard_state  # It changes only after the write is durable.
-        self._snapshot = snapshot  # The latest durable one. The log begins no later than right after it.
+        self._snapshot = snapshot
+        """The latest durable one. Outside of `_install`, no entry is missing between it and the log."""
         self._receiving: tuple[SnapshotMeta, DiskFile] | None = None  # The snapshot whose chunks are arriving.
         # Snapshots that were received completely and wait to be installed.
         self._received: dict[SnapshotMeta, DiskFile] = {}

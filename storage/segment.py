@@ -171,7 +171,7 @@ class Segment:
         """None while it is released, and so is `_times`."""
         self._times: TimeIndex | None = TimeIndex(self.base_offset)
         self.has_transactions = False
-        self._transactions: TransactionIndex | None = None  # None without transactions, and while it is released.
+        self._transactions: TransactionIndex | None = None  # With transactions, it is None only while released.
         self._cursors: dict[int, tuple[int, int | None]] = {}
         """Where reads have ended: offset -> (position, the sum there if it is known). A truncation clears it."""
 

@@ -17,6 +17,7 @@ class CommitWaiters:
 
     def __init__(self) -> None:
         self._waiters: deque[tuple[int, asyncio.Future[None]]] = deque()
+        """By end offset. Cancelled ones stay until their turn."""
 
     def __bool__(self) -> bool:
         """Return whether a request still waits."""

@@ -45,7 +45,7 @@ class DiskGuard:
         """Why the disk counts as full."""
         self._free_bytes = reserve_bytes
         """The free space at the last check, less what was written since."""
-        self._written_bytes = 0
+        self._written_bytes = 0  # Like `_written_logs`, it counts since the last `take_writes`.
         self._written_logs: set[Hashable] = set()
 
     def has_room(self, *, ends_transaction: bool) -> bool:

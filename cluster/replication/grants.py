@@ -20,8 +20,9 @@ class Grants:
         self._quota = quota
         self._wake = wake
         self._remaining_bytes: dict[TopicIdPartition, int] = {}
+        """For each throttled subscription; at 0 it is in `_queue`."""
         self._queue = QuotaQueue(quota, self._grant)
-        self._unsent: dict[TopicIdPartition, int] = {}
+        self._unsent: dict[TopicIdPartition, int] = {}  # The grants that the leader does not know yet.
 
     def add_subscription(self, identity: TopicIdPartition) -> int:
         """Register a new subscription and return its first grant in bytes, or NO_LIMIT."""

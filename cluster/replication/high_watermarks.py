@@ -43,7 +43,7 @@ class StoredHighWatermarks:
         self._partitions = partitions
         self._limited_log = RateLimitedLogger(log, LASTING_S)
         self._saving = asyncio.Lock()
-        self._stored: HighWatermarks = {}
+        self._stored: HighWatermarks = {}  # What the file has. It changes only after a write.
         try:
             self._stored = read(directory.disk)
         except UnreadableFileError as error:

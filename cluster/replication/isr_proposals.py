@@ -75,11 +75,12 @@ class IsrProposals:
         self.lag_time_max_ms = 10_000
         self._controller = controller
         self._now_ms = clock.now_ms
-        self._degraded = NONE_DEGRADED
+        self._degraded = NONE_DEGRADED  # The followers that this leader avoids, as of the last heartbeat.
         self._present = NONE_DEGRADED
         """The same without the brokers whose faults are gone, for partitions that cannot spare them all."""
         self._unsent: dict[TopicIdPartition, tuple[Partition, RequestedIsr]] = {}
-        self._backing_off: dict[Partition, None] = {}
+        """To send, or to send again. One that is no longer in flight is skipped."""
+        self._backing_off: dict[Partition, None] = {}  # They propose no join for now, because of a refusal.
         self._limited_log = RateLimitedLogger(log)
         self._has_logged_failure = False
         # Loop time at which the last of the refused proposals is due again.

@@ -43,12 +43,15 @@ class LateReplicas:
         self._waits: dict[tuple[Hashable, int, int], _Wait] = {}
         """By partition, leader epoch and replica, as of the last complete sample."""
         self._next_waits: dict[tuple[Hashable, int, int], _Wait] = {}
+        """The sample in progress, like the next three fields."""
         self._late: set[int] = set()
-        self._holding_up: set[int] = set()
+        self._holding_up: set[int] = set()  # The late ones that a high watermark waits for.
         self._with_backlog: set[int] = set()
         """The replicas that still lack a record which the leader had at the previous sample."""
         self._recent: deque[set[int]] = deque(maxlen=RECENT_SAMPLES)
+        """`_late` of the last samples, without the excused."""
         self._acked_bytes: deque[Mapping[int, int]] = deque(maxlen=BUSY_SAMPLES)
+        """By sample; only of replicas with a backlog."""
 
     def note_partition(
         self,

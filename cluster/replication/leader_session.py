@@ -103,21 +103,22 @@ class LeaderSession:
         self._quota = quota
         self._throttled = QuotaQueue(quota, self._mark_ready)
         self._follower = stream.peer_id
-        self._broker_epoch = -1
+        self._broker_epoch = -1  # The follower's, from its first frame.
         self._subscriptions = Subscriptions()
-        self._delay_timer: asyncio.TimerHandle | None = None
+        self._delay_timer: asyncio.TimerHandle | None = None  # It runs whenever a subscription is DELAYED.
         self._replies: list[PartitionData] = []
         """The answers to requests that have opened no subscription."""
         self._wake = asyncio.Event()
-        self._bytes_in_flight = 0
-        self._bytes_sent = 0
-        self._bytes_acked = self._bytes_taken = 0
+        self._bytes_in_flight = 0  # Sent, and not reported as appended. No records are sent from WINDOW_BYTES on.
+        self._bytes_sent = 0  # All batches on this stream. Invariant: `_bytes_taken` <= `_bytes_acked` <= this.
+        self._bytes_acked = 0  # What the follower had appended at its last acknowledgement.
+        self._bytes_taken = 0  # `_bytes_acked` at the last `take_acked_bytes`.
         self._new_bytes = 0
         """The size of the appends since the last frame."""
-        self._next_frame_due = asyncio.Event()
+        self._next_frame_due = asyncio.Event()  # Cleared with each frame. Set, it ends the wait after a small one.
         self._appended: dict[int, LogRead] = {}
         """By subscription: an append that is all it lacks, and need not be read back. Several only while small."""
-        self._unreadable: dict[TopicIdPartition, str] = {}
+        self._unreadable: dict[TopicIdPartition, str] = {}  # The last logged error of each partition.
 
     def take_acked_bytes(self) -> int:
         """Return the bytes that the follower has acknowledged since the last call.

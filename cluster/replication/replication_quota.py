@@ -38,7 +38,7 @@ class ReplicationQuota:
         self._node_id = node_id
         self._now_ms = clock.now_ms
         self._throttle = Throttle(INT64_MAX, {})
-        self._remaining_bytes = 0.0
+        self._remaining_bytes = 0.0  # As of `_at_ms`; at most one burst. It is negative after a large batch.
         self._at_ms = 0
 
     @property
@@ -120,7 +120,7 @@ class QuotaQueue(Generic[Key]):
     def _serve_next(self) -> None:
         self._timer = None
         # Serve only as many as the quota allows: more would have to wait again.
-        turns = -(-self._quota.left // GRANT_BYTES)
+        turns = (self._quota.left + GRANT_BYTES - 1) // GRANT_BYTES
         for key in list(self._waiting)[: max(0, turns)]:
             del self._waiting[key]
             self._serve(key)

@@ -83,9 +83,9 @@ class Subscriptions:
     def __init__(self) -> None:
         self.by_number: dict[int, Subscription] = {}
         self.by_partition: dict[TopicIdPartition, Subscription] = {}
-        self.ready: dict[int, Subscription] = {}
-        self._delayed: dict[int, Subscription] = {}
-        self._disk_queue: dict[int, Subscription] = {}
+        self.ready: dict[int, Subscription] = {}  # Exactly the READY ones, by number, in the order of their turns.
+        self._delayed: dict[int, Subscription] = {}  # Exactly the DELAYED ones.
+        self._disk_queue: dict[int, Subscription] = {}  # All that are not FROM_MEMORY. Only the first may be LOADED.
         self._disk_queue_changed = asyncio.Event()
 
     def open(self, subscription: Subscription) -> None:

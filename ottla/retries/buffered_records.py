@@ -14,7 +14,7 @@ class BufferedRecords:
 
     def __init__(self) -> None:
         self.by_offset: dict[int, Record] = {}
-        self._sizes: dict[int, int] = {}
+        self._sizes: dict[int, int] = {}  # It has the keys of `by_offset`, and its sum is `size`.
         self.size = 0
         """The memory of all records, in bytes."""
 

@@ -34,11 +34,7 @@ class SourcePartition(NamedTuple):
         return f"{self.topic}-{self.partition}"
 
     def origin(self, record: Record, topic_id: str) -> RecordOrigin:
-        """Return the position of a record of this partition.
-
-        Args:
-            topic_id: "" if unknown.
-        """
+        """Return the position of a record of this partition. `topic_id` is "" if unknown."""
         return RecordOrigin(self.topic, self.partition, record.offset, record.timestamp_ms, self.group, topic_id)
 
 
@@ -69,7 +65,8 @@ class DeadLetterTopic:
         """Write a decision about dead letters; returns when all in-sync replicas have it."""
         for start in range(0, len(about), ABOUT_MAX):
             headers = decision_headers(verdict, about[start : start + ABOUT_MAX])
-            await (await self._logs.send(self.topic, 0, NewRecord(None, None, headers)))
+            stored = await self._logs.send(self.topic, 0, NewRecord(None, None, headers))
+            await stored
 
     async def record(self, at: int) -> Record:
         """Return a dead letter, or an edited version of it, as it was in the source except for its offset. Raises

@@ -19,8 +19,8 @@ class RecordLogLines:
         self._in_app = in_app
         self._about = about
         self._clock = clock
-        self._began_ms = 0
-        self._written = 0
+        self._began_ms = 0  # When the first of the `_written` lines came.
+        self._written = 0  # The lines of this minute, including those that were left out.
 
     def write(self, level: int, text: str, *details: object) -> None:
         """Write a line, unless the limit is reached. text, details: as for `logging`."""

@@ -36,7 +36,7 @@ class RecordLookup:
         self._logs = logs
         self._topic = topic
         self._partition = partition
-        self._cache: OrderedDict[int, Record] = OrderedDict()
+        self._cache: OrderedDict[int, Record] = OrderedDict()  # By offset; the least recently used first.
         self._budget = budget
         self.size = 0
         """The memory of the cached records, in bytes."""

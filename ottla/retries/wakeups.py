@@ -13,10 +13,10 @@ class Wakeups:
     def __init__(self, clock: DueClock) -> None:
         self._clock = clock
         self._callback: Callable[[], None] | None = None
-        self._failed: asyncio.Future[None] | None = None
-        self._is_set = False
+        self._failed: asyncio.Future[None] | None = None  # Like `_callback`, it is set from `start` until `stop`.
+        self._is_set = False  # Whether a call of `_run` is scheduled.
         self._due_ms = NEVER_MS
-        self._timer: asyncio.Task[None] | None = None
+        self._timer: asyncio.Task[None] | None = None  # It exists exactly while `_due_ms` is not NEVER_MS.
 
     def start(self, callback: Callable[[], None], failed: "asyncio.Future[None]") -> None:
         """Run the callback soon, and whenever it is due from now on. `failed` gets its error."""

@@ -115,7 +115,7 @@ class RetryEngine:
         self._records = PendingRecords()
         self._progress = SourceProgress(committed, metadata)
         self._writes = PendingWrites()
-        self._attempt_logged: deque[PendingRecord] = deque()
+        self._attempt_logged: deque[PendingRecord] = deque()  # STARTING, and their attempts are stored: to call next.
         has_unexplained_crashes = (
             retry_state.claims_without_progress >= CLAIMS_BEFORE_SERIAL and not retry_state.has_suspects
         )
@@ -126,11 +126,12 @@ class RetryEngine:
             retry.after_exhaustion, retry_state, self._records, self._progress, self._writes, self._scheduler
         )
         self._moves.restore()
-        self._leased = retry_state.leased()
+        self._leased = retry_state.leased()  # The calls that the last owner has handed over, until `take_leased`.
         self._leased_until_ms = 0
         """The last deadline of the calls that were handed over to the next owner."""
         retry_state.keep_only_from(committed)
         self._last_tried = max(retry_state.tried, default=-1)
+        """The highest offset outside of the retry log with an earlier owner's attempt."""
         self._first_attempts = FirstAttempts(self._records, self._moves)
         self._held = HeldRecords(self._progress, self._scheduler) if self._limits.exact_commits else None
 
@@ -335,11 +336,7 @@ class RetryEngine:
             self._moves.on_fetch(record)
 
     def on_handler_chosen(self, offset: int, number: int) -> None:
-        """Note which handler a filter has chosen for a running record.
-
-        Args:
-            number: In `HandlerHealth.by_handler`.
-        """
+        """Note which handler a filter has chosen for a running record. `number` indexes `HandlerHealth.by_handler`."""
         health = self._chosen_health[offset] = self._health.by_handler[number]
         if (record := self._records.get(offset)) is not None:
             record.successes_at_call = health.successes
@@ -518,18 +515,13 @@ class RetryEngine:
     def _wait_until_due(self, record: PendingRecord) -> None:
         """Have the record wait until it is due: in memory if that is soon, else in the retry log."""
         tries = record.tries
-        if tries.failed_ms >= 0 and (
-            tries.calls >= self._retry.in_memory or tries.due_ms - tries.failed_ms > self._retry.in_memory_ms
-        ):
+        is_long = tries.calls >= self._retry.in_memory or tries.due_ms - tries.failed_ms > self._retry.in_memory_ms
+        if tries.failed_ms >= 0 and is_long:
             record.queue.uses_retry_log = True
         self._moves.store_and_schedule(record.queue)
 
     def on_write(self, action: RetryAction, at: int) -> None:
-        """Record that an action was completed.
-
-        Args:
-            at: The offset of the appended entry, in the retry log or the dead-letter topic.
-        """
+        """Record that an action was completed. `at` is its offset in the retry log or the dead-letter topic."""
         if isinstance(action, CollectDeadLetters):
             return
         record = self._records.get(action.offset)

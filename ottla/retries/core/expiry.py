@@ -12,11 +12,7 @@ DIGITS_MAX = 19
 
 
 def expiry_header(start_ms: int, ttl: Duration, what: str) -> Header:
-    """Return the header of a record that lives for `ttl`. Raises DurationError.
-
-    Args:
-        what: The name of the parameter.
-    """
+    """Return the header of a record that lives for `ttl`. Raises DurationError. `what` names the parameter."""
     ttl_ms = delay_ms(ttl, what)
     if not ttl_ms:
         raise DurationError(f"{what}={ttl!r} is invalid: use at least 1 ms, or None for a record that never expires")

@@ -29,8 +29,8 @@ class FinishedOffsets:
 
     def __init__(self, low: int, spans: Iterable[OffsetRange] = ()) -> None:
         self.low = low
-        self._end_of: dict[int, int] = {}
-        self._start_of: dict[int, int] = {}
+        self._end_of: dict[int, int] = {}  # The ranges, by start. None touches another one or `low`.
+        self._start_of: dict[int, int] = {}  # The same ranges, by end.
         for span in spans:
             self.add(*span)
 

@@ -29,7 +29,7 @@ class FirstAttempts:
         """The keys of the records that have not begun."""
         self._running: dict[int, tuple[bytes | None, int]] = {}
         """The key and the start time of each record that runs in a call of its own, by offset."""
-        self._running_keys: dict[bytes | None, int] = {}
+        self._running_keys: dict[bytes | None, int] = {}  # The offsets in `_running` by key, except for None.
         self._batch: list[bytes | None] = []
         """The keys of the records that run in one call. They directly precede the waiting ones."""
         self._batch_began_ms = 0

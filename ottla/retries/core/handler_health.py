@@ -24,7 +24,7 @@ class HandlerHealth:
         """
         self._detects_outages = retry.outage_timeout_ms > 0
         self._process = process
-        self._failing: set[Hashable] = set()
+        self._failing: set[Hashable] = set()  # The keys that have failed since the last success, and are not given up.
         self.successes = 0
         self._success_ms = -1
         """When the latest successful call began."""

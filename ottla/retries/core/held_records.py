@@ -11,7 +11,7 @@ class HeldRecords:
     def __init__(self, progress: SourceProgress, scheduler: KeyScheduler) -> None:
         self._progress = progress
         self._scheduler = scheduler
-        self._held: dict[int, PendingRecord] = {}
+        self._held: dict[int, PendingRecord] = {}  # By offset, in the order in which they were held.
 
     def hold(self, record: PendingRecord) -> bool:
         """Hold a record that the scheduler has chosen, if necessary. Returns whether it is held."""

@@ -51,17 +51,18 @@ class KeyScheduler:
         self._limits = limits
         self._health = health
         self._calls = calls
-        self._serial_records = serial_records
-        self._ready: deque[KeyQueue] = deque()
-        self._ready_retries: deque[KeyQueue] = deque()
-        self._urgent: deque[KeyQueue] = deque()
-        self._retries_turn = False
-        self._due: list[tuple[int, int, KeyQueue]] = []
+        self._serial_records = serial_records  # How many are left to handle one by one. It only falls.
+        # A key may be queued although it cannot run any more, so `next_record` checks each one again.
+        self._ready: deque[KeyQueue] = deque()  # The keys that are due, and do not use the retry log.
+        self._ready_retries: deque[KeyQueue] = deque()  # Those that do.
+        self._urgent: deque[KeyQueue] = deque()  # Those that a user wants tried now. They go first.
+        self._retries_turn = False  # It alternates while `_ready_retries` has keys.
+        self._due: list[tuple[int, int, KeyQueue]] = []  # A heap of (due time, tie-breaker, key).
         self._numbers = count()
-        self._running_retries = 0
+        self._running_retries = 0  # The slots of records in the retry log.
         self.unacknowledged = 0
         """The number of records whose handlers have returned without settling them."""
-        self._suspect: KeyQueue | None = None
+        self._suspect: KeyQueue | None = None  # Its record waits to run alone. Meanwhile no other key is chosen.
 
     def schedule(self, queue: KeyQueue) -> None:
         """Queue a key whose first record waits only until it is due."""

@@ -39,11 +39,7 @@ def without_outbox_id(headers: Sequence[Header]) -> list[Header]:
 
 
 def original_topic(topic: str, headers: Sequence[Header], main_topic: str = "") -> str:
-    """Return the topic that a record of this topic was first written to.
-
-    Args:
-        main_topic: As for `message_id`.
-    """
+    """Return the topic that a record of this topic was first written to. `main_topic`: see `message_id`."""
     return _first_position(RecordOrigin(topic, 0, 0, 0, ""), headers, main_topic).topic
 
 

@@ -13,12 +13,12 @@ class PendingRecords:
     """Finds records by their offset, and the queue of each key. A record without a key has its own queue."""
 
     def __init__(self) -> None:
-        self._records: dict[int, PendingRecord] = {}
-        self._queues: dict[bytes | int, KeyQueue] = {}
+        self._records: dict[int, PendingRecord] = {}  # By offset. Each is in exactly one queue.
+        self._queues: dict[bytes | int, KeyQueue] = {}  # An empty one stays only while a dead letter affects its key.
         self.key_bytes = 0
         self.running: set[int] = set()
         """The offsets of the records whose handler was called, until the call ends."""
-        self._retries: set[int] = set()
+        self._retries: set[int] = set()  # The offsets from `note_retry`; a subset of `_records`.
         self._first_retry = 0
         """No offset in `_retries` is lower."""
 
@@ -33,11 +33,7 @@ class PendingRecords:
         return self._records.get(offset)
 
     def queue(self, name: bytes | int) -> KeyQueue:
-        """Return the queue of a key, or a new one.
-
-        Args:
-            name: As in `KeyQueue`.
-        """
+        """Return the queue of a key, or a new one. `name` is as in `KeyQueue`."""
         queue = self._queues.get(name)
         if queue is None:
             queue = self._queues[name] = KeyQueue(name)

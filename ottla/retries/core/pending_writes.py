@@ -31,11 +31,7 @@ class PendingWrites:
         self.actions.append(StoreForRetry(record.offset, record.tries))
 
     def begin_attempt(self, record: PendingRecord, tries: Attempts) -> None:
-        """Write an attempt before its handler is called.
-
-        Args:
-            tries: As they are if the process ends.
-        """
+        """Write an attempt before its handler is called. `tries` count if the process ends."""
         record.logged_tries = tries
         self.actions.append(StoreAttempt(record.offset, record.dead_letter, tries, begins=True))
 
@@ -57,11 +53,7 @@ class PendingWrites:
         self.actions.append(ResolveRetry(record.offset, record.dead_letter, how, record.queue.key))
 
     def send_to_dead_letters(self, record: PendingRecord, *, follows: bool) -> None:
-        """Copy a record to the dead letters.
-
-        Args:
-            follows: As in `SendToDeadLetters`.
-        """
+        """Copy a record to the dead letters. `follows` is as in `SendToDeadLetters`."""
         assert not record.is_running, (record.offset, record.state)
         record.state = RESOLVING
         self.actions.append(SendToDeadLetters(record.offset, record.tries, record.place, follows, record.unwanted))

@@ -21,11 +21,7 @@ class RetryError(OttlaError, ValueError):
 
 
 def delay_ms(delay: Duration, what: str) -> int:
-    """Convert the delay before a retry to milliseconds. Raises DurationError.
-
-    Args:
-        what: The name of the parameter.
-    """
+    """Convert the delay before a retry to milliseconds. Raises DurationError. `what` names the parameter."""
     length_ms = milliseconds(delay, what)
     if length_ms > DELAY_MAX_MS:
         raise DurationError(f"{what}={delay!r} is too long: use a delay of at most 366 days, not a point in time")
@@ -33,22 +29,14 @@ def delay_ms(delay: Duration, what: str) -> int:
 
 
 def attempt_count(count: object, what: str) -> int:
-    """Check a number of attempts. Raises RetryError.
-
-    Args:
-        what: The name of the parameter.
-    """
+    """Check a number of attempts. Raises RetryError. `what` names the parameter."""
     if not isinstance(count, int) or count < 1:
         raise RetryError(f"{what}={count!r} is invalid: at least one attempt is required, so use a whole number from 1")
     return count
 
 
 def exception_types(given: object, what: str) -> tuple[type[BaseException], ...]:
-    """Convert one exception class or several to a tuple. Raises RetryError.
-
-    Args:
-        what: The name of the parameter.
-    """
+    """Convert one exception class or several to a tuple. Raises RetryError. `what` names the parameter."""
     if isinstance(given, UnionType):
         given = given.__args__
     classes = tuple(given) if isinstance(given, Iterable) else (given,)
@@ -113,11 +101,7 @@ class Exponential:
 
 
 def as_backoff(backoff: Exponential | Duration, what: str) -> Exponential:
-    """Convert a duration to a fixed backoff. Raises DurationError.
-
-    Args:
-        what: The name of the parameter.
-    """
+    """Convert a duration to a fixed backoff. Raises DurationError. `what` names the parameter."""
     if isinstance(backoff, Exponential):
         return backoff
     fixed_s = delay_ms(backoff, what) / 1000

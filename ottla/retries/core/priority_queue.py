@@ -17,7 +17,7 @@ class PriorityQueue(Generic[T]):
         self._by_priority: dict[int, dict[T, int]] = {}
         """The arrival number of each item. No inner dictionary is empty."""
         self._arrivals = count()
-        self._contested_turns = 0
+        self._contested_turns = 0  # The turns in a row in which several priorities have waited.
 
     def __bool__(self) -> bool:
         return bool(self._by_priority)

@@ -30,11 +30,7 @@ class ProcessCalls:
         """The partition that has blocked all other calls, because one of its records must run alone."""
 
     def join(self, changed: Wakeable | None = None) -> "PartitionCalls":
-        """Add a partition.
-
-        Args:
-            changed: Set when it may begin more calls.
-        """
+        """Add a partition. `changed` is set when it may begin more calls."""
         joined = PartitionCalls(self, changed)
         self.partitions.append(joined)
         return joined
@@ -53,8 +49,8 @@ class PartitionCalls:
         self._process = process or ProcessCalls()
         self.changed = changed
         self.running = 0
-        self._blocked_since_ms = 0
-        self._has_left = False
+        self._blocked_since_ms = 0  # Valid while this partition is `ProcessCalls.alone`.
+        self._has_left = False  # After `leave`, it stays in the process only while it has running calls.
 
     @property
     def may_begin(self) -> bool:

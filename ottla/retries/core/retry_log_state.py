@@ -63,22 +63,19 @@ class RetryLogState:
         """The highest offset of the source about which the log says anything."""
         self.source = ""
         """The id of the source topic in the latest claim."""
-        self._claimed_at = -1
-        self._waiting: dict[int, RetryingRecord] = {}
+        self._claimed_offset = -1  # The group's offset in the latest claim; -1 once its owner has left properly.
+        self._waiting: dict[int, RetryingRecord] = {}  # By offset in the source; a subset of `_stored_for_retry`.
         # All records of the source that were ever copied here, resolved ones included.
         self._stored_for_retry: set[int] = set()
         self._last_of: dict[bytes, int] = {}
+        """Each key's highest offset that has left the source: see `has_left_source`."""
 
     def read(self, at: int, key: bytes | None, mark: RetryLogRecord, value: bytes | None = None) -> None:
-        """Apply the next record.
-
-        Args:
-            at: The offset of the record. Records that a member wrote after it had lost the partition are ignored.
-        """
+        """Apply the next record. It is ignored if its writer had lost the partition. `at` is its offset."""
         if mark.kind is RetryRecordType.CLAIM:
-            has_no_progress = mark.offset == self._claimed_at
+            has_no_progress = mark.offset == self._claimed_offset
             self.claims_without_progress = self.claims_without_progress + 1 if has_no_progress else 0
-            self.claim, self._claimed_at = at, mark.offset
+            self.claim, self._claimed_offset = at, mark.offset
             self.owner = mark.how
             self.previous_named_group, self.names_group = self.names_group, bool(mark.group)
             if mark.source != self.source:
@@ -88,7 +85,7 @@ class RetryLogState:
             return
         match mark.kind:
             case RetryRecordType.LEFT:
-                self._claimed_at = -1
+                self._claimed_offset = -1
             case RetryRecordType.IN_RETRY_LOG:
                 self._store_for_retry(at, key, mark)
             case RetryRecordType.ATTEMPT:
@@ -136,11 +133,7 @@ class RetryLogState:
         self.on_left_source(mark.offset, key, mark.dead_letter)
 
     def on_left_source(self, offset: int, key: bytes | None, dead_letter: int) -> None:
-        """Record that the group need not read a record of the source again.
-
-        Args:
-            dead_letter: As in `RetryLogRecord`.
-        """
+        """Record that the group need not read a record of the source again. `dead_letter`: see `RetryLogRecord`."""
         self._stored_for_retry.add(offset)
         self.last_offset = max(self.last_offset, offset)
         # A redriven record says nothing about earlier ones of its key: a replay may not have reached them yet.

@@ -96,11 +96,7 @@ class RetryTopicStep(NamedTuple):
         return self.topic + (retry.dlt_topic_suffix if self.is_last(reason) else retry.suffixes[self.number + 1])
 
     def own_records(self, records: Sequence[Record], group: str) -> Sequence[Record]:
-        """Return the records without the retries of other apps.
-
-        Args:
-            group: The one that reads this step's topic.
-        """
+        """Return the records without the retries of other apps. `group` reads this step's topic."""
         if self.number == 0:
             return records
         suffixes = self.retry.suffixes
@@ -153,11 +149,7 @@ def _failed_group(headers: Sequence[Header]) -> bytes:
 
 
 def _checked_suffix(suffix: object, what: str, taken: Sequence[str]) -> str:
-    """Check the suffix of topic names. Raises RetryError.
-
-    Args:
-        what: The name of the parameter.
-    """
+    """Check the suffix of topic names. Raises RetryError. `what` names the parameter."""
     if not isinstance(suffix, str) or not re.fullmatch(r"[a-zA-Z0-9._-]+", suffix):
         raise RetryError(f"RetryTopics({what}={suffix!r}) is invalid: use ASCII letters, digits, '.', '_' and '-'")
     if suffix in taken or suffix.endswith(topic_names.SUFFIXES):

@@ -19,7 +19,9 @@ class SourceProgress:
         before = decode(committed, metadata)
         self._finished = FinishedOffsets(committed, before)
         self._known_to = before[-1].end if before else committed
-        self._next = self._after_record = committed
+        """The end of the last commit's ranges. No earlier owner has finished a later record."""
+        self._next = committed  # The next offset to fetch. It only grows.
+        self._after_record = committed  # It follows the last fetched record. Up to `_next` is a gap.
         self._gap_ends: dict[int, int] = {}
         """The end of each gap that follows an unfinished record, by its start. A gap is finished together with that
         record. As a range of its own, a marker after every record would fill the commit's metadata."""
