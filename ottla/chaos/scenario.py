@@ -56,12 +56,15 @@ class Workload(_Section, frozen=True):
     """The clients. All use one new topic."""
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
+    """Of that topic."""
     replicas: Annotated[int, Meta(ge=2, le=3)] = 3
+    """Of that topic."""
     rate: Annotated[float, Meta(ge=0.05, le=5000)] = 120
     """Records per second of each producer."""
     producers: Annotated[tuple[ProducerKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")
+    """`grpc` is the SDK, `kafka` librdkafka and `publish` plain gRPC. `plain` and `acks-1` are not idempotent."""
     consumers: Annotated[tuple[ConsumerKind, ...], Meta(max_length=20)] = ("grpc", "kafka")
-    """These read all partitions, without a group."""
+    """These read all partitions, without a group. `kafka-follower` reads from rack-2, and `read` at each node."""
     groups: Annotated[
         tuple[Annotated[tuple[MemberKind, ...], Meta(min_length=1, max_length=10)], ...], Meta(max_length=10)
     ] = (("grpc", "kafka"),)
@@ -75,6 +78,7 @@ class Workload(_Section, frozen=True):
     metadata_clients: Annotated[int, Meta(ge=0, le=2)] = 0
     """These change and describe settings of the topic, for the linearizability checker."""
     topic_config: dict[str, str] = {}
+    """Settings of the topic."""
     producer_config: dict[str, str] = {}
     """Settings of librdkafka's producers. The simulator ignores them."""
     consumer_config: dict[str, str] = {}
@@ -120,19 +124,21 @@ class AppResults(_Section, frozen=True, omit_defaults=True):
     """Where the effects of a service show: in a topic, or in the output of a shell command."""
 
     topic: str = ""
+    """The test reads it with read_committed, and finds the id with `key`, `header`, `pointer` or `regex`."""
     key: bool = False
     """The id is the record's key."""
     header: str = ""
+    """The header that has the id."""
     pointer: Annotated[str, Meta(pattern="^(/|$)")] = ""
     """A JSON pointer (RFC 6901) to the id in the value, such as "/order/id"."""
     regex: str = ""
     """Finds the id in the value: its first group, or else the whole match."""
     command: str = ""
-    """It prints one id for each effect so far, one per line."""
+    """It prints one id for each effect so far, one per line. The test runs it once a second."""
     service: str = ""
     """The compose service in which the command runs."""
     per_input: Annotated[int, Meta(ge=1, le=1000)] = 1
-    """How many results one input has."""
+    """How many results one input has. The test only counts them, so a repeated one can hide a missing one."""
 
     def __post_init__(self) -> None:
         places = sum(map(bool, (self.key, self.header, self.pointer, self.regex)))
@@ -164,17 +170,23 @@ class AppWorkload(_Section, frozen=True):
     topics: Annotated[tuple[str, ...], Meta(min_length=1, max_length=20)] = ("orders",)
     """The test creates those that are missing, and sends its records to the first."""
     key: str = "$key"
+    """The key of each record, with the same placeholders as `value`."""
     value: str = "$n"
     """In a record, $n stands for its number, $id for a number that no other test uses, and $key for one of `keys`."""
     headers: dict[str, str] = {}
+    """The same for its headers."""
     keys: Annotated[int, Meta(ge=1, le=10_000)] = 10
+    """How many different keys there are."""
     rate: Annotated[float, Meta(ge=1, le=1000)] = 5
+    """Inputs per second, besides the bursts before faults."""
     input: AppInput | None = None
     """Drives the service instead of the test's records."""
     results: AppResults | None = None
+    """Where the effects of a service show."""
     dead_letters: str | AppResults = ""
     """The topic of the dead letters. An `ottla.App` has that of its group by default, and a service has none."""
     promise: Literal["at-least-once", "exactly-once"] = "at-least-once"
+    """With `exactly-once`, a repeated result fails the test."""
     ordered: bool | None = None
     """Whether the order of each key is promised. By default, only an `ottla.App` promises it."""
     longest_pause_seconds: Seconds | None = None
@@ -186,8 +198,9 @@ class AppWorkload(_Section, frozen=True):
     delivery_timeout_seconds: Annotated[float, Meta(gt=0, le=3600)] | None = None
     """When the service's producer gives up on a record. The test ends with a longer outage of all nodes."""
     quiet_seconds: Seconds | None = None
-    """How long no result may have arrived before a missing one counts as lost."""
+    """How long no result may have arrived before a missing one counts as lost: a session timeout, at least 10 s."""
     restart_every: Annotated[float, Meta(ge=1)] | None = None
+    """Seconds after which an `ottla.App` is stopped and started."""
     redeliver: Annotated[float, Meta(ge=0, le=0.5)] = 0.05
     """The share of successful first attempts that are repeated, as after a crash."""
 
@@ -268,11 +281,13 @@ class TransactionWorkload(_Section, frozen=True):
     """Processors that read each other's records and write new ones in transactions, on three new topics."""
 
     processors: Annotated[tuple[ProcessorKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")
+    """`kafka-890` runs only in the simulator. `publish` calls PublishAtomic, and reads no input."""
     readers: Annotated[tuple[ConsumerKind, ...], Meta(min_length=1, max_length=5)] = ("grpc", "kafka")
     """These read the three topics with read_committed."""
     rate: Annotated[float, Meta(ge=0.05, le=100)] = 5
     """The most transactions per second of each processor, on average."""
     timeout_seconds: Annotated[float, Meta(ge=1, le=900)] = 5
+    """Their transaction.timeout.ms."""
     endings: Annotated[dict[Ending, Annotated[int, Meta(ge=1, le=10**6)]], Meta(min_length=1)] = msgspec.field(
         default_factory=lambda: {"commit": 75, "abort": 15, "timeout": 1, "zombie": 4, "kill": 4, "abandon": 1}
     )
@@ -287,8 +302,11 @@ class ShareWorkload(_Section, frozen=True):
     """A share group that reads the topic of the workload, and with read_committed those of the transactions."""
 
     members: Annotated[tuple[Literal["kafka", "kafka-wire"], ...], Meta(min_length=1, max_length=20)] = ("kafka",) * 3
+    """`kafka` is librdkafka. `kafka-wire` is the test's own client, which the simulator always uses."""
     lock_seconds: Annotated[float, Meta(ge=1, le=3600)] = 15
+    """The share.record.lock.duration.ms. Less than 15 s needs group.share.min.record.lock.duration.ms."""
     delivery_limit: Annotated[int, Meta(ge=2, le=25)] = 5
+    """The share.delivery.count.limit."""
     actions: Annotated[dict[ShareAction, Annotated[int, Meta(ge=1, le=10**6)]], Meta(min_length=1)] = msgspec.field(
         default_factory=lambda: {"acknowledge": 998, "close": 1, "kill": 1}
     )
@@ -299,17 +317,20 @@ class CounterWorkload(_Section, frozen=True):
     """Clients that increment the same counters with Read and PublishConditional."""
 
     clients: Annotated[int, Meta(ge=1, le=100)] = 4
+    """Of every four, one reads only one key, and one uses the SDK's Table."""
     keys: Annotated[int, Meta(ge=1, le=10_000)] = 3
+    """The number of counters."""
     rate: Annotated[float, Meta(ge=0.05, le=1000)] = 5
     """The most increments per second that each client attempts, on average."""
     topic_config: dict[str, str] = {}
+    """Settings of their topic."""
 
 
 class StorageWorkload(_Section, frozen=True):
     """Clients whose records are compacted, deleted, tiered and restored. Each knows what its topics must contain."""
 
     topics: tuple[StorageTopic, ...] = ()
-    """The kinds of topics; docs/contributing/simulator.md describes each."""
+    """The kinds of topics. Each gets a client of its own."""
     rate: Annotated[float, Meta(ge=0.05, le=1000)] = 3
     """The most records per second of each client, on average."""
 
@@ -353,6 +374,7 @@ class Feature(_Section, frozen=True):
     """A part of a scenario that only some seeds have."""
 
     name: str
+    """The output and the report show it."""
     chance: Annotated[float, Meta(ge=0, le=1)]
     """The share of the seeds that have it, among those with the required feature."""
     adds: dict[str, Any]
@@ -367,7 +389,9 @@ class FaultRule(_Section, frozen=True):
     """Faults to inject: each kind on each role."""
 
     kinds: Annotated[tuple[str, ...], Meta(min_length=1)]
+    """What happens."""
     roles: Annotated[tuple[NodeRole, ...], Meta(min_length=1)] = ("any",)
+    """To whom it happens. A role is looked up when its fault begins."""
     seconds: Seconds = 2.0
     """How long a fault lasts."""
     at: Annotated[float, Meta(ge=0, le=86_400)] | None = None
@@ -375,7 +399,7 @@ class FaultRule(_Section, frozen=True):
     seed: int | None = None
     """Decides what the role leaves open, and the strength. By default it is drawn from the scenario's seed."""
     amount: Annotated[float, Meta(ge=-(10**9), le=10**9)] | None = None
-    """The strength of a fault that has one, in the unit of its evidence."""
+    """The strength: seconds for delays, stalls and clock jumps, bytes per second for throttle, else a fraction."""
     files: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
     """The pattern of the files that may be damaged."""
     damage: ReplicaDamage | None = None
@@ -422,9 +446,13 @@ class ChaosScenario(_Section, frozen=True):
     """Everything that defines a test, except the cluster that it runs on."""
 
     name: str = ""
+    """By default, that of the file."""
     description: str = ""
+    """For readers of the report."""
     seed: int | None = None
+    """Decides the faults. By default it is random."""
     seconds: Seconds = 60.0
+    """How long faults are injected. A service may need longer."""
     nodes: Annotated[int, Meta(ge=3, le=9)] = 3
     """The size of a cluster that the test starts itself."""
     fault_every: Annotated[float, Meta(ge=0.5, le=86_400)] = 5.0
