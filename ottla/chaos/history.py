@@ -67,6 +67,8 @@ class ClientStarted(HistoryEvent, frozen=True, tag="client"):
     """Where the client differs from the defaults of its library."""
     lease_s: Time = 0
     """For how long no other member of its group gets a record that it has received; 0 without leases."""
+    timeout_s: Time = 0
+    """How long it waits for a silent node before it asks another one; 0 if that is unknown."""
 
 
 class TopicDescribed(HistoryEvent, frozen=True, tag="topic"):

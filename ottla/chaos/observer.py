@@ -194,7 +194,7 @@ class ClusterObserver:
                 try:
                     layouts = await self._target.admin.layouts(node, topic)
                 except ClientError as error:
-                    return str(error)
+                    return f"node {node} did not describe its partitions ({error})"
                 if topic == self.topic and self.expects_topic and not (layouts and self.layouts):
                     return f"node {node} does not know the topic {topic}"
                 for partition, layout in layouts.items():
@@ -211,7 +211,7 @@ class ClusterObserver:
         try:
             under_replicated = await self._target.under_replicated_partitions()
         except ClientError as error:
-            return str(error)
+            return f"no node described the cluster's partitions ({error})"
         if self._under_replicated_before is None:
             self._under_replicated_before = under_replicated
         new = under_replicated - self._under_replicated_before

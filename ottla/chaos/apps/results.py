@@ -92,7 +92,9 @@ class TopicResults:
         self.failure = ""
         """A clause about the latest poll if that has failed, otherwise empty."""
         self.without_id = ""
-        """A clause about the first record that had no id."""
+        """A clause about the first result that had no id."""
+        self.dead_letter_without_id = ""
+        """The same for a dead letter. That is normal if the service gives up a record from before the test."""
         self._count_without_id = 0
 
     async def skip_old(self, partitions: Sequence[TopicPartition]) -> None:
@@ -129,9 +131,11 @@ class TopicResults:
         )
 
     def _note_missing_id(self, record: ConsumerRecord, place: AppResults | str) -> None:
-        if not self.without_id:
-            self.without_id = describe_missing_id(record, place)
-        self._count_without_id += record.topic == self._results.topic
+        if record.topic != self._results.topic:
+            self.dead_letter_without_id = self.dead_letter_without_id or describe_missing_id(record, place)
+            return
+        self.without_id = self.without_id or describe_missing_id(record, place)
+        self._count_without_id += 1
         if self._count_without_id >= WITHOUT_ID_MAX and not self._counts:
             raise ChaosError(f"{self.without_id}: correct the scenario")
 

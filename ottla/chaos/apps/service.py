@@ -62,6 +62,10 @@ USUAL_OBSTACLES: dict[FaultMoment, str] = {
 }
 NO_GROUP = "Set `group` in [app]. If the service commits no offsets, give the rule with the kill `once = true`."
 NO_COMMIT = "Let the service commit at least every 10 s, and check that `group` in [app] is its group."
+EARLY_COMMIT = (
+    "So duplicates may have gone unnoticed. During the test, let the service wait 200 ms between writing a result and "
+    "acknowledging or committing its record. A service with transactions has no such moment."
+)
 LATE_KILL = "The kills came too late: use an idle host, or let the service take 20 ms for each record during the test."
 DELAY_FACTOR = 1.5
 """A missing result gets this much more time than the slowest one has needed."""
@@ -239,6 +243,8 @@ class ServiceUnderTest:
             )
         if ledger.results and not ledger.finished:
             return f"no input has {counted(self._results.per_input, 'result')}: correct `per_input`"
+        if self._topic_results.dead_letter_without_id:
+            return f"inputs have no result, and {self._topic_results.dead_letter_without_id}"
         what = f"input of partition {min(ledger.partitions_behind(0))}" if ledger.finished else "input"
         hint = "" if ledger.finished or self._app.input else " (for Avro or Protobuf inputs, use an `input` command)"
         return f"no {what} has a result{hint}; {await self._last_lines(self.instances.names[0])}"
@@ -287,7 +293,7 @@ class ServiceUnderTest:
                 is_too_fast = self._has_kept_up
             except ClientError as error:
                 obstacle = f"the offsets of {self.group} were not read: {error}"
-        self._warn(f"At {self._recorder.now():.0f} s, a fault could not be timed to come {moment}: {obstacle}.")
+        self._warn_of_miss(moment, f"a fault could not be timed to come {moment}: {obstacle}")
         if moment == "after a commit":
             advice = NO_COMMIT if self.group else NO_GROUP
             self._recorder.record(KillAimed(self._recorder.now(), "too fast" if is_too_fast else "missed", advice))
@@ -421,8 +427,13 @@ class ServiceUnderTest:
             except ClientError as error:
                 reason = f"the offsets of {self.group} were not read: {error}"
         if reason:
-            self._warn(f"At {self._recorder.now():.0f} s, a kill may have missed the moment {moment}: {reason}.")
+            self._warn_of_miss(moment, f"a kill may have missed the moment {moment}: {reason}")
         return not reason
+
+    def _warn_of_miss(self, moment: FaultMoment, miss: str) -> None:
+        # The verdict itself has the advice for a kill after a commit.
+        advice = (EARLY_COMMIT if self.group else NO_GROUP) if moment == "before a commit" else ""
+        self._warn(f"At {self._recorder.now():.0f} s, {miss}. {advice}".rstrip())
 
     async def fail_sends(self, injection: Injection) -> str:
         """Kill the nodes. Paused ones would later append the requests in their sockets, and so hide a loss.
@@ -479,6 +490,8 @@ class ServiceUnderTest:
         await self.read_acks_counts()
         if self._topic_results.without_id:
             self._warn(f"Some results were ignored: {self._topic_results.without_id}.")
+        if self._topic_results.dead_letter_without_id and self.ledger.waiting:
+            self._warn(f"A missing input may be a dead letter: {self._topic_results.dead_letter_without_id}.")
         has_kept_members = await self._has_kept_members()
         self._recorder.record(AppFinished(self._recorder.now(), committed=committed, has_kept_members=has_kept_members))
         self._running.cancel()

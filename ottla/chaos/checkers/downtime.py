@@ -11,7 +11,16 @@ import msgspec
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
 from ottla.chaos.checkers.host import host_delay_s
-from ottla.chaos.history import AssignOp, FaultInjected, FinalRead, History, HistoryEvent, SendOp, ShareFetchOp
+from ottla.chaos.history import (
+    AssignOp,
+    ClientStarted,
+    FaultInjected,
+    FinalRead,
+    History,
+    HistoryEvent,
+    SendOp,
+    ShareFetchOp,
+)
 
 GAP_MIN_S = 0.02
 """Shorter waits are not kept."""
@@ -19,6 +28,8 @@ DOWNTIME_MIN_S = 0.25
 """Shorter gaps count as latency, and do not reduce the availability."""
 AFTERMATH_S = 10.0
 """A gap that begins so soon after a fault is attributed to it."""
+SILENT_FAULTS = ("pause", "stalls", "late-responses")
+"""These leave a client's connection open, so that only its timeout ends a call."""
 SHARE_GROUP = "share-group"
 """The name of the share group as a reader. It waits for the first delivery of each record."""
 
@@ -139,6 +150,30 @@ def _cause(faults: Sequence[FaultInjected], start: float, end: float) -> FaultIn
     begun = [fault for fault in faults if fault.start < min(end, start + DOWNTIME_MIN_S)]
     recent = [fault for fault in begun if start <= fault.time + AFTERMATH_S]
     return max(recent, key=lambda fault: (min(fault.time, start), fault.start), default=None)
+
+
+def own_timeout_note(history: History, gap: Gap) -> str:
+    """Return a sentence if a gap is mostly the client's wait for a silent node, otherwise "".
+
+    Its length alone could also be that of a slow failover, so the partition must have served another client earlier.
+    """
+    clients = [client for client in history.of_type(ClientStarted) if gap.client in (client.client, client.group)]
+    timeout_s = max((client.timeout_s for client in clients), default=0)
+    # The call that timed out may have begun shortly before the gap.
+    timed_out = gap.start + timeout_s - DOWNTIME_MIN_S
+    if gap.fault is None or gap.fault.kind not in SILENT_FAULTS:
+        return ""
+    if min(gap.end, gap.fault.time) < timed_out or gap.seconds >= 2 * timeout_s:
+        return ""
+    since = max(gap.start, gap.fault.start)
+    for send in history.of_type(SendOp):
+        is_served = send.status == "ok" and send.partition == gap.partition and send.client != gap.client
+        if is_served and since + DOWNTIME_MIN_S <= send.time < timed_out:
+            return (
+                f"Most of that is the client's own timeout: it waits {timeout_s:g} s for a node that is silent, and "
+                f"the partition served {send.client} again after {send.time - gap.start:.2f} s."
+            )
+    return ""
 
 
 def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Iterator[Anomaly]:

@@ -17,7 +17,7 @@ from ottla.chaos.checkers.coverage import (
     warnings_about_kills,
     warnings_about_sends,
 )
-from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
+from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime, own_timeout_note
 from ottla.chaos.checkers.handlers import check_handlers
 from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
 from ottla.chaos.checkers.leases import check_leases, protected_leases
@@ -76,6 +76,8 @@ class Verdict(msgspec.Struct, frozen=True):
     faults: list[FaultInjected]
     downtime: list[ClientDowntime]
     service: ServiceOutcome | None = None
+    longest_gap_note: str = ""
+    """A sentence, if the longest gap is mostly the client's own timeout."""
 
     def affected_ids(self, name: str, limit: int) -> str:
         """Return a line with the first ids of the inputs that have an anomaly, or "" if it has no ids."""
@@ -106,8 +108,7 @@ def judge_history(history: History) -> Verdict:
     ]
     anomalies += check_reads(history, has_lost_records=any(anomaly.name in LOSSES for anomaly in anomalies))
     rates = undisturbed_rates(history, downtime)
-    anomalies += [*check_throughput(history, rates), *check_leaders(history)]
-    anomalies += _observed_anomalies(history)
+    anomalies += [*check_throughput(history, rates), *check_leaders(history), *_observed_anomalies(history)]
     try:
         anomalies += check_registers(history)
     except SearchLimitError as error:
@@ -155,12 +156,16 @@ def judge_history(history: History) -> Verdict:
         faults=faults,
         downtime=downtime,
         service=outcome,
+        longest_gap_note=own_timeout_note(history, longest) if longest else "",
     )
 
 
 def _excuse(anomaly: Anomaly) -> str:
     if anomaly.host_explains:
-        return f"The host was overloaded, which may be why {anomaly.text}."
+        return (
+            f"The host was overloaded, which may explain a missed time limit: {anomaly.text}. Repeat the test on an "
+            "idle host."
+        )
     return f"The cluster was too slow before any fault was injected, perhaps because its host is busy: {anomaly.text}."
 
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ottla.chaos.clients.libraries import new_consumer, new_producer
+from ottla.chaos.clients.libraries import new_consumer, new_producer, own_timeout_s
 from ottla.chaos.clients.ports import (
     ClientSetup,
     FatalClientError,
@@ -51,6 +51,7 @@ class RecordedProducer:
         ordered = setup.kind in ("grpc", "kafka")
         idempotent = ordered or setup.kind == "publish"
         is_librdkafka = setup.kind == "kafka" and setup.sockets is None
+        settings = as_texts(producer_settings(setup))
         recorder.record(
             ClientStarted(
                 recorder.now(),
@@ -58,7 +59,8 @@ class RecordedProducer:
                 idempotent=idempotent,
                 ordered=ordered,
                 bumps_epoch=is_librdkafka,
-                settings=as_texts(producer_settings(setup)),
+                settings=settings,
+                timeout_s=own_timeout_s(setup.kind, settings),
             )
         )
 

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 
 from ottla.chaos.clients.job_ledger import JobLedger
-from ottla.chaos.clients.libraries import available_kind
+from ottla.chaos.clients.libraries import available_kind, own_timeout_s
 from ottla.chaos.clients.messaging import LEASE_S
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.queue_counts import queue_disagreement
@@ -137,7 +137,14 @@ class WorkloadClients:
         settings = as_texts(consumer_settings(setup))
         self._recorder.record(
             ClientStarted(
-                self._recorder.now(), name, reads=True, group=group, ordered=ordered, settings=settings, lease_s=lease_s
+                self._recorder.now(),
+                name,
+                reads=True,
+                group=group,
+                ordered=ordered,
+                settings=settings,
+                lease_s=lease_s,
+                timeout_s=own_timeout_s(setup.kind, settings),
             )
         )
         progress = self.readers.setdefault(group or name, ClientProgress())

@@ -131,7 +131,7 @@ class ReportPage:
             link.tail = ", after fault " if gap.fault else f", {gap.occasion}."
             if gap.fault is not None:
                 anchor = self._anchor(gap.fault)
-                add_element(line, "a", anchor.text, href=anchor.href).tail = "."
+                add_element(line, "a", anchor.text, href=anchor.href).tail = f". {verdict.longest_gap_note}".rstrip()
         for warning in verdict.warnings:
             add_element(header, "p", f"⚠ {warning}")
 

@@ -22,7 +22,7 @@ def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
     if verdict.service is not None:
         lines += _service_lines(verdict, verdict.service)
     elif verdict.longest_gap is not None:
-        lines.append(f"Longest downtime: {verdict.longest_gap}.")
+        lines.append(f"Longest downtime: {verdict.longest_gap}. {verdict.longest_gap_note}".rstrip())
     lines += [f"Warning: {warning}" for warning in verdict.warnings]
     if out is not None:
         lines.append(f"Report: {out / PAGE}")

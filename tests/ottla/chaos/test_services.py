@@ -20,7 +20,7 @@ from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError, UndeliveredError
 from ottla.client.producer import Producer
-from ottla.client.records import ConsumerRecord
+from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.common.concurrency import run_until_first_ends
 from ottla.simulator.loop import simulate
 from ottla.test_cluster.nodes import Action
@@ -334,3 +334,49 @@ def test_results_that_are_always_later_than_the_quiet_period_are_not_lost() -> N
 
 def test_an_interrupted_test_stops_its_instances_and_does_not_pass() -> None:
     assert verdict_on(Billing("commits first"), RECORDS + TO_TOPIC, interrupt_at_s=12).result == "inconclusive"
+
+
+class AcknowledgingEach(Billing):
+    """Commits each record as soon as it has its result, like a Pull worker."""
+
+    def __init__(self, pause_s):
+        super().__init__()
+        self._pause_s = pause_s
+
+    async def _poll(self, consumer, _queue, producer):
+        while True:
+            for record in await consumer.poll():
+                await asyncio.sleep(self._work_s)
+                sent = await producer.send("invoices", record.value, key=record.key)
+                if self._pause_s:
+                    await sent
+                    await asyncio.sleep(self._pause_s)
+                await consumer.commit({TopicPartition(record.topic, record.partition): record.offset + 1})
+                await sent
+
+
+@pytest.mark.parametrize("pause_s", [0, 0.2])
+def test_a_kill_that_cannot_come_before_a_commit_says_what_to_change_and_that_helps(pause_s):
+    verdict = verdict_on(AcknowledgingEach(pause_s), RECORDS + TO_TOPIC)
+    missed = [warning for warning in verdict.warnings if "before a commit" in warning]
+    assert bool(missed) == (not pause_s), verdict.warnings
+    assert all("wait 200 ms between writing a result and acknowledging" in warning for warning in missed)
+
+
+class GivingUp(Billing):
+    """Has one dead letter before the test, and gives up another old record at each start."""
+
+    async def open(self, target):
+        await super().open(target)
+        await self._orders.send_and_wait("dead", b"an old dead letter")
+
+    async def _work(self):
+        await asyncio.sleep(1)
+        await self._orders.send_and_wait("dead", b"an old order")
+        await super()._work()
+
+
+@pytest.mark.parametrize(("mistake", "result"), [("", "pass"), ("commits first", "fail")])
+def test_dead_letters_of_older_records_cause_a_warning_only_if_an_input_is_missing(mistake, result):
+    verdict = verdict_on(GivingUp(mistake), RECORDS + TO_TOPIC + 'dead_letters = "dead"')
+    assert (verdict.result, "finds no id" in " ".join(verdict.warnings)) == (result, result == "fail"), verdict.warnings
