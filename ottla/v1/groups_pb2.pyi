@@ -976,7 +976,8 @@ Global___DescribeQueueRequest: _TypeAlias = DescribeQueueRequest  # noqa: Y015
 @_typing.final
 class QueueFigures(_message.Message):
     """The jobs of a group that uses Consume, Pull or handlers. Each unfinished job is in one of the three counts. A figure
-    is absent while it is unknown, as during a failover.
+    is absent while it is unknown, as during a failover, or while a node or an app does not answer or is older than
+    0.6. Handlers report with each commit. As in any lag, markers and compacted offsets count until the group reads them.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -992,7 +993,9 @@ class QueueFigures(_message.Message):
     retries: _builtins.int
     """Jobs that have failed and wait for their next delivery, and those behind them in the retry log."""
     oldest_job_age_ms: _builtins.int
-    """The time since the oldest unfinished job was published; 0 if there is none."""
+    """The time since the oldest unfinished job was published; 0 if there is none. It can be too low if retention has
+    deleted the original of a retry, or if the record is only in the object store.
+    """
     def __init__(
         self,
         *,
@@ -1125,7 +1128,9 @@ class DescribeQueueResponse(_message.Message):
     JOBS_FIELD_NUMBER: _builtins.int
     PULL_MEMBER_LEAVES_IN_MS_FIELD_NUMBER: _builtins.int
     dead_letters: _builtins.int
-    """The dead letters that wait for a decision. Absent if unknown, or if the client may not describe their topic."""
+    """The dead letters that wait for a decision. Absent if unknown, or if the client may not describe their topic.
+    It is unknown if that topic spans more than 200,000 offsets.
+    """
     pull_member_leaves_in_ms: _builtins.int
     """When the member that serves Pull leaves the group unless a worker calls again. Absent while a pull waits."""
     @_builtins.property

@@ -184,7 +184,8 @@ class Record(_message.Message):
     """A record with neither value nor value_text is a tombstone."""
     key_text: _builtins.str
     """Alternatives to key and value, for text and JSON. An empty text that is set is an empty key or value; beside the
-    bytes, it is ignored. In responses, empty keys and values are always bytes.
+    bytes, it is ignored. In responses, empty keys and values are always bytes, as are those that are not UTF-8. A
+    record with both bytes and a text that is not empty is refused.
     """
     value_text: _builtins.str
     @_builtins.property

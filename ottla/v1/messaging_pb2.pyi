@@ -67,6 +67,14 @@ Global___DeliveryOrder: _TypeAlias = DeliveryOrder  # noqa: Y015
 
 @_typing.final
 class PublishRequest(_message.Message):
+    """A request is atomic only within each partition. A repeat is stored again if partitions were added in between.
+
+    A delayed record is appended some milliseconds after its time, which is also its default timestamp. Records with the
+    same key and time keep their order. A time in the past means now, and such a record may overtake those that are just
+    being delivered. A record that its topic would reject is rejected at once. If a request without a delay reuses the id
+    of a waiting one, both are delivered.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
     TOPIC_FIELD_NUMBER: _builtins.int
@@ -219,6 +227,23 @@ Global___PublishAtomicResponse: _TypeAlias = PublishAtomicResponse  # noqa: Y015
 
 @_typing.final
 class PublishConditionalRequest(_message.Message):
+    """The leader scans the partition from the cursor to the end of its log, and the bytes count for the caller's
+    consumer_byte_rate. Any producer's record is a conflict, including a tombstone. With ABORTED (reason KEY_CONFLICT,
+    HTTP 409), the metadata of google.rpc.ErrorInfo has the record's `offset`, `key` (256 bytes at most, in base64),
+    `key_size`, and `key_text` if it is UTF-8. Nodes do not remember an aborted request, so its id works with a newer
+    cursor.
+
+    FAILED_PRECONDITION (reason CURSOR_TOO_OLD) has these causes: more than 20,000 offsets or 16 MiB follow the cursor,
+    apart from offsets that the leader has compacted itself; compaction has passed the cursor, and there is or may have
+    been a conflict; the records are only in the object store, or cannot be decoded; or the cursor lacks the partition.
+    Catch up. If that brings no record with one of your keys, you may send the same request with the newer cursor. A
+    repeat gets its original offsets even after five minutes, while its records exist and its cursor is not too old.
+
+    Once a topic has gained partitions, set `partition` to the one with the key's earlier records: Kafka's hash modulo
+    the original_partitions that Read reports. Below metadata level 7, neither such growth nor a cursor's keys and tail
+    are recorded.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
     PUBLISH_FIELD_NUMBER: _builtins.int
@@ -309,6 +334,16 @@ Global___StreamPublishResponse: _TypeAlias = StreamPublishResponse  # noqa: Y015
 
 @_typing.final
 class ReadRequest(_message.Message):
+    """To start, a call needs the controller and a leader for each partition. It ends with UNAVAILABLE if it waits for its
+    turn for about keepalive_ms, or if a partition has no leader for 30 s; until then, the others continue. The right to
+    read is checked for each response, and a cursor grants none.
+
+    From metadata level 8 on, a cursor carries the time at which its read began, or was last at the end of all its
+    partitions. If that is longer ago than delete.retention.ms, and compaction has removed a tombstone or a transaction
+    marker after a position, the call ends with OUT_OF_RANGE. The time does not advance while you read only some of the
+    cursor's partitions, and a cursor from a lower level counts as old.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -394,7 +429,9 @@ class ReadRequest(_message.Message):
 
     @_builtins.property
     def start_time(self) -> _timestamp_pb2.Timestamp:
-        """Instead of start: each partition starts at its first record with this timestamp or a later one, or else at its end."""
+        """Instead of start: each partition starts at its first record with this timestamp or a later one, or else at its end.
+        In JSON it is "2026-01-31T12:00:00Z". Node's proto-loader needs { seconds }, not a Date.
+        """
 
     @_builtins.property
     def start_offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
@@ -566,6 +603,20 @@ Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
 
 @_typing.final
 class Subscription(_message.Message):
+    """A group skips aborted transactions, waits at an open one, and reads a recreated topic like a new one. Delivered
+    records count for consumer_byte_rate, with their uncompressed size. Header values count twice towards the limits on
+    bytes. With DELIVERY_ORDER_PIPELINED, the delays and counts of nacks end with the stream, and otherwise they are
+    stored.
+
+    max_processing_ms also runs while you do not read responses, but not while you wait for records or a quota. The
+    stream then ends with the reason UNKNOWN_MEMBER_ID. A member with an instance_id keeps its partitions until its
+    session expires.
+
+    If remote records are lost, the stream ends with DATA_LOSS once no record is in flight, and Pull fails every 5 s;
+    call again for the other partitions. If the retry log cannot be created or has a newer format, both report that
+    error.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
@@ -848,7 +899,7 @@ class ConsumeResponse(_message.Message):
 
     @_builtins.property
     def acked(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """These acknowledgements are committed: the records are not delivered again."""
+        """These acknowledgements are committed: the records are not delivered again. A busy node takes up to 50 ms for that."""
 
     @_builtins.property
     def ack_lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -882,6 +933,18 @@ Global___ConsumeResponse: _TypeAlias = ConsumeResponse  # noqa: Y015
 
 @_typing.final
 class PullRequest(_message.Message):
+    """Each nack and each missed deadline raises `delivery`. If the group's coordinator crashes, the leased records are
+    delivered again, and that delivery does not count. Below metadata level 8, a planned stop or move does the same to
+    records that are not acknowledged within 5 s, and a late acknowledgement is lost after 30 s without a call.
+
+    An empty response leaves out the partitions of the group's other members, which for some seconds can include its
+    former coordinator. If such a member gets a partition, its leases can be acknowledged for 30 s more.
+
+    A group's start is fixed when a call returns an empty response. To skip the existing records, set
+    START_POSITION_LATEST only in the first call: a group that keeps it also skips the first records of partitions that
+    are added later.
+    """
+
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
