@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
+from ottla.common.backoff import Backoff
 from ottla.errors import ErrorCode, OttlaError
 
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.02, 0.5
@@ -37,7 +38,7 @@ async def retry_with_backoff(
     deadline_s = loop.time() + timeout_s
     # The first attempt does not depend on the clock: a busy host may use up a short timeout before it starts.
     left_s = timeout_s
-    pause_s = min(FIRST_PAUSE_S, max_pause_s)
+    backoff = Backoff(min(FIRST_PAUSE_S, max_pause_s), max_pause_s, growth=GROWTH)
     reason = "there was no time"
     while left_s > 0:
         try:
@@ -46,8 +47,7 @@ async def retry_with_backoff(
             if isinstance(error, OttlaError) and not (error.retriable if retry_on is None else error.code in retry_on):
                 raise
             reason = str(error) or "no answer in time"
-        await asyncio.sleep(pause_s)
-        pause_s = min(GROWTH * pause_s, max_pause_s)
+        await asyncio.sleep(backoff.next_s())
         left_s = deadline_s - loop.time()
     raise RetryTimeoutError(f"within {timeout_s:.3g} s: {reason}")
 

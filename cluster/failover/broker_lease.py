@@ -43,6 +43,7 @@ from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.common.callbacks import Callbacks
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.degradation import HEALTHY, Health, Measurements
@@ -251,12 +252,8 @@ class BrokerLease:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         while loop.time() < deadline_s and self.holds:
-            try:
-                async with asyncio.timeout(0.2):
-                    await self.may_stop.wait()
-            except TimeoutError:
-                continue
-            return True
+            if await wait_for_event(self.may_stop, 0.2):
+                return True
         return self.may_stop.is_set()
 
     async def confirm_roles(self) -> None:
@@ -332,10 +329,7 @@ class BrokerLease:
         """Run the callbacks when the lease begins, lapses and ends, for tasks that depend on it."""
         while True:
             self._update_state()
-            try:
-                async with asyncio.timeout(self._next_check_s()):
-                    await self._end_changed.wait()
-            except TimeoutError:
+            if not await wait_for_event(self._end_changed, self._next_check_s()):
                 self._grace_steps -= 1
             self._end_changed.clear()
 
@@ -392,15 +386,10 @@ class BrokerLease:
             # The controller reads all partitions for each answer, and all nodes of a host ask at the same time.
             nodes = self._metadata.image.hosts().nodes_on_host_of(self._incarnation.node_id)
             wait_s = min(wait_s, 2 * URGENT_S * len(nodes))
-        try:
-            async with asyncio.timeout(wait_s):
-                await self._heartbeat_due.wait()
-        except TimeoutError:
+        if not await wait_for_event(self._heartbeat_due, wait_s):
             if wait_s == URGENT_S or self._heartbeats_in_flight:
                 return
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
-                    await self._heartbeat_due.wait()
+            await wait_for_event(self._heartbeat_due, wait_s)
         self._heartbeat_due.clear()
 
     async def register_broker(self) -> None:

@@ -18,7 +18,6 @@ controller drops a comparison if the partition or one of the processes has chang
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from contextlib import suppress
 from itertools import pairwise
 from uuid import UUID
 
@@ -31,6 +30,7 @@ from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
@@ -165,9 +165,7 @@ class LeaderlessWatch:
     async def watch_leaderless(self) -> None:
         """Elect leaders for partitions that have none, until cancelled."""
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(MAX_PAUSE_S if self._waits else None):
-                    await self._changed.wait()
+            await wait_for_event(self._changed, MAX_PAUSE_S if self._waits else None)
             await asyncio.sleep(MIN_PAUSE_S)
             self._changed.clear()
             try:

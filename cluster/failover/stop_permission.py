@@ -1,9 +1,9 @@
 """Keeps a node that was told to stop running until the controller allows that (`kraft/metadata/safe_stop`)."""
 
 import asyncio
-from contextlib import suppress
 
 from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 
 log = get_logger("broker")
@@ -45,6 +45,4 @@ class StopPermission:
             if loop.time() >= next_log_s:
                 next_log_s += REPEAT_S
                 log.warning("waiting to stop; a second signal ends the wait", reason=self._obstacle, left_s=int(left_s))
-            with suppress(TimeoutError):
-                async with asyncio.timeout(min(left_s, POLL_S)):
-                    await self._granted.wait()
+            await wait_for_event(self._granted, min(left_s, POLL_S))

@@ -15,6 +15,8 @@ from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork
 from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.common.backoff import Backoff
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode
 from ottla.kraft.driver import RaftDriver
@@ -140,7 +142,7 @@ class ClusterJoiner:
         """Make this node a member and keep it one, until cancelled."""
         loop = asyncio.get_running_loop()
         led_s = loop.time()
-        pause_s = PAUSE_S
+        backoff = Backoff(PAUSE_S, MAX_PAUSE_S, growth=1.3)
         while True:
             await self._dial_back()
             leader = self._driver.node.leader_id
@@ -155,16 +157,12 @@ class ClusterJoiner:
                 quickly = True
             else:
                 quickly = await self._survey()
-            pause_s = PAUSE_S if quickly else min(pause_s * 1.3, MAX_PAUSE_S)
-            if await self._pause(pause_s):
-                pause_s = PAUSE_S
+            if await self._pause(backoff.after_round_s(was_in_vain=not quickly)):
+                backoff.reset()
 
     async def _pause(self, seconds: float) -> bool:
         """Wait, but only until a node appears at another address, or at all without a leader. Returns if one has."""
-        try:
-            async with asyncio.timeout(seconds):
-                await self._wake.wait()
-        except TimeoutError:
+        if not await wait_for_event(self._wake, seconds):
             return False
         self._wake.clear()
         return True

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from ottla.cluster.counters import TlsCounters
@@ -23,6 +22,7 @@ from ottla.cluster.settings.security_protocols import (
     refuse_insecure_listeners,
     security_protocols,
 )
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 
@@ -142,9 +142,7 @@ class NodeSecurity:
     async def run_renewals(self) -> None:
         """Apply changed certificates until cancelled. Without TLS this returns at once."""
         while self.certificates:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CHECK_FILES_S):
-                    await self._reload_requested.wait()
+            await wait_for_event(self._reload_requested, CHECK_FILES_S)
             self._reload_requested.clear()
             config = await self._new_config()
             for tls in self.certificates:

@@ -19,8 +19,9 @@ import msgspec
 from ottla.cluster.peers import network as peer_network
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream, Probe
 from ottla.cluster.peers.routes import DIRECT, OnwardRoute, Route
+from ottla.common.backoff import Backoff
 from ottla.common.callbacks import Callbacks
-from ottla.common.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends, wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.kraft.raft.messages import AnyMessage, decode, encode
 
@@ -265,7 +266,7 @@ class _Link:
             self._renewal.set()
 
     async def maintain_link(self) -> None:
-        pause_s = PAUSE_MIN_S
+        backoff = Backoff(PAUSE_MIN_S, PAUSE_MAX_S, growth=1.5, rng=self._rng)
         loop = asyncio.get_running_loop()
         while True:
             probe = await self._network.probe(self.peer, PROBE_TIMEOUT_S)
@@ -275,13 +276,13 @@ class _Link:
                 began = loop.time()
                 found_gone = await self._run_stream()
                 if found_gone or loop.time() - began > 1.0:
-                    pause_s = PAUSE_MIN_S
+                    backoff.reset()
                     continue
             elif probe is Probe.DEAD:
                 self._mark_dead()
-            if await self._wait_to_reconnect(pause_s * (0.5 + self._rng.random())):
-                pause_s = PAUSE_MIN_S
-            pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
+            if await self._wait_to_reconnect(backoff.next_s()):
+                backoff.reset()
+                backoff.grow()
 
     async def verify(self) -> None:
         """Ping a peer that is believed to be alive.
@@ -335,12 +336,7 @@ class _Link:
     async def _wait_to_reconnect(self, seconds: float) -> bool:
         """Wait, but stop when the peer calls this node. Returns whether it did."""
         self._revived.clear()
-        try:
-            async with asyncio.timeout(seconds):
-                await self._revived.wait()
-        except TimeoutError:
-            return False
-        return True
+        return await wait_for_event(self._revived, seconds)
 
     async def _run_stream(self) -> bool:
         """Open a stream and send on it until it breaks. Returns whether to reconnect at once: the peer was found dead
@@ -388,17 +384,11 @@ class _Link:
         """Probe the peer until the stream is open: a process that is being killed may accept a connection and never
         answer.
         """
-        pause_s = PAUSE_MIN_S
-        while True:
-            try:
-                async with asyncio.timeout(pause_s):
-                    await opened.wait()
-            except TimeoutError:
-                pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
-                if await self._network.probe(self.peer, PROBE_TIMEOUT_S) is Probe.DEAD:
-                    return
-            else:
-                await asyncio.get_running_loop().create_future()
+        backoff = Backoff(PAUSE_MIN_S, PAUSE_MAX_S, growth=1.5)
+        while not await wait_for_event(opened, backoff.next_s()):
+            if await self._network.probe(self.peer, PROBE_TIMEOUT_S) is Probe.DEAD:
+                return
+        await asyncio.get_running_loop().create_future()
 
     async def _send(self, stream: PeerStream) -> None:
         while True:

@@ -20,6 +20,7 @@ from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.backoff import Backoff
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -57,7 +58,7 @@ class _Repair(Struct):
 
     due_s: float
     hand_over_s: float
-    pause_s: float = POLL_S
+    backoff: Backoff = field(default_factory=lambda: Backoff(POLL_S, PAUSE_MAX_S))
     error: str = ""
     """Why the last attempt failed; empty if it did not."""
     obstacles: dict[range, dict[Source, Verdict]] = field(default_factory=dict)
@@ -187,8 +188,7 @@ class Repairs:
         if partition.log.offline is not None and self._is_online(partition):
             partition.went_offline(partition.log.offline)
         if self._is_online(partition) and partition.log.damage.needs_repair:
-            repair.due_s = loop.time() + max(repair.pause_s, PAUSE_PER_ATTEMPT * (loop.time() - began_s))
-            repair.pause_s = min(2 * repair.pause_s, PAUSE_MAX_S)
+            repair.due_s = loop.time() + max(repair.backoff.next_s(), PAUSE_PER_ATTEMPT * (loop.time() - began_s))
             return
         del self._repairs[partition]
         if not self._repairs:
@@ -222,7 +222,7 @@ class Repairs:
                 repair.error, needs_new_log = str(error), True
             else:
                 self.repaired_segments += 1
-                repair.pause_s = POLL_S
+                repair.backoff.reset()
         repair.obstacles = obstacles
         damage.set_repairable(not any(is_final(sources.values()) for sources in obstacles.values()))
         await log_repair.complete_producers()

@@ -7,7 +7,6 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from uuid import UUID
 
 import msgspec
@@ -21,6 +20,7 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.common.clock import Clock
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.records.batch import BatchHeader
@@ -181,9 +181,7 @@ class Scrub:
                 await self._save()
             self._wake.clear()
             if not self.is_running:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(IDLE_S):
-                        await self._wake.wait()
+                await wait_for_event(self._wake, IDLE_S)
             interval_ms = self._config.value("log.scrub.interval.ms")
             # The clock may have been set back.
             if not self.is_running and 0 <= interval_ms <= abs(self._clock.wall_ms() - self.position.began_ms):

@@ -57,6 +57,7 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replication_quota import ReplicationQuota
 from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.common import formats
+from ottla.common.backoff import Backoff
 from ottla.common.clock import Clock
 from ottla.common.concurrency import run_until_first_ends
 from ottla.common.node_log import get_logger
@@ -94,7 +95,8 @@ class _FollowedPartition(msgspec.Struct, eq=False):
     acked_start_offset: int = 0
     """The durable start of the log that the leader last got."""
     logged_error: str = ""
-    pause_s: float = RESUBSCRIBE_S
+    backoff: Backoff = msgspec.field(default_factory=lambda: Backoff(RESUBSCRIBE_S, RESUBSCRIBE_MAX_S))
+    """The pauses between subscriptions grow, because each one costs the leader work, too."""
     waits_for_room: bool = False
     """Whether records were refused because the disk is full."""
     retry_timer: asyncio.TimerHandle | None = None
@@ -205,7 +207,7 @@ class ReplicaFetcher:
 
     async def fetch_from_leader(self) -> None:
         """Keep a stream to the leader until cancelled, with growing pauses between failed attempts."""
-        pause_s, has_warned = RECONNECT_MIN_S, False
+        backoff, has_warned = Backoff(RECONNECT_MIN_S, RECONNECT_MAX_S, rng=self._rng), False
         loop = asyncio.get_running_loop()
         while True:
             await self._has_partitions.wait()
@@ -221,13 +223,12 @@ class ReplicaFetcher:
                 reason = f"it sent malformed data: {error}"
             self._forget_session()
             if loop.time() - began_s > 1.0:
-                pause_s = RECONNECT_MIN_S
+                backoff.reset()
             # Log the end of an established stream and the first failed attempt, but not the retries.
             write_log = log.info if was_open or not has_warned else log.debug
             has_warned = True
             write_log("replication stream ended", leader=self._peer.node_id, reason=reason)
-            await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
-            pause_s = min(pause_s * 2, RECONNECT_MAX_S)
+            await asyncio.sleep(backoff.next_s())
 
     async def _session(self, stream: PeerStream) -> None:
         for identity in self._following:
@@ -369,13 +370,13 @@ class ReplicaFetcher:
                 self._subscribe_soon(partition.identity)
             elif data.error:
                 takeover_s = RESUBSCRIBE_PER_PARTITION_S * len(self._following)
-                self._subscribe_later(following, _next_pause_s(following) + takeover_s)
+                self._subscribe_later(following, following.backoff.next_s() + takeover_s)
             else:
                 self._append(partition, data)
                 if following.gets_records:
                     partition.assume_superseding_end(data.high_watermark)
                 if len(data.batches):
-                    following.pause_s = RESUBSCRIBE_S
+                    following.backoff.reset()
                 if data.local_start_offset > partition.log.log_end_offset:
                     # The leader has deleted the next records: its answer says where to start.
                     self._subscribe_soon(partition.identity)
@@ -496,7 +497,7 @@ class ReplicaFetcher:
             if following.logged_error != str(error):
                 following.logged_error = str(error)
                 log.error("replica could not apply the leader's data", partition=partition.name, error=str(error))
-            self._resubscribe_later(following, _next_pause_s(following))
+            self._resubscribe_later(following, following.backoff.next_s())
 
     def _resubscribe_later(self, following: _FollowedPartition, pause_s: float) -> None:
         """Unsubscribe and retry later: after a refused batch, the following ones would leave a gap in the log."""
@@ -561,13 +562,6 @@ def _pop_partitions(waiting: dict[TopicIdPartition, None]) -> list[TopicIdPartit
     for identity in identities:
         del waiting[identity]
     return identities
-
-
-def _next_pause_s(following: _FollowedPartition) -> float:
-    """Return the pause before the next attempt and double it: each attempt costs the leader work, too."""
-    pause_s = following.pause_s
-    following.pause_s = min(2 * pause_s, RESUBSCRIBE_MAX_S)
-    return pause_s
 
 
 def _common_end(partition: Partition, epoch: int, end_offset: int) -> int:

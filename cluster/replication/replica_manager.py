@@ -24,7 +24,6 @@ import asyncio
 import logging
 import random
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from functools import partial
 from uuid import UUID
 
@@ -48,6 +47,7 @@ from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.cluster.replication.uploaded_end import continue_after_uploads
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.degradation import Health
@@ -523,9 +523,7 @@ class ReplicaManager:
 
     async def _review_isrs(self) -> None:
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._proposals.lag_time_max_ms / 2000):
-                    await self._health_changed.wait()
+            await wait_for_event(self._health_changed, self._proposals.lag_time_max_ms / 2000)
             self._health_changed.clear()
             async for partition in in_slices(list(self.led())):
                 self.consider_leave(partition)

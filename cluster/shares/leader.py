@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from contextlib import suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -27,6 +26,7 @@ from ottla.cluster.shares.core.records import SharePartitionKey, ShareSnapshot
 from ottla.cluster.shares.messages import Action, AskIntent, Intent, SharePartitionOffsets
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
+from ottla.common.concurrency import wait_for_event
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS
 from ottla.kraft.metadata.share_config import ShareSettings
@@ -264,9 +264,7 @@ class SharePartitionLeader:
                 return
             wait_ms = IDLE_MS if records.first_deadline_ms is None else records.first_deadline_ms - clock.now_ms()
             self._wake.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_ms / 1000 + 0.001):
-                    await self._wake.wait()
+            await wait_for_event(self._wake, wait_ms / 1000 + 0.001)
 
     def _offer(self, records: SharePartition) -> None:
         """Wake the waiting fetches if a change has made records available."""

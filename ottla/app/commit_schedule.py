@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 
 from ottla.app.handlers.ack import Ack
+from ottla.common.concurrency import wait_for_event
 
 
 class CommitSchedule:
@@ -24,10 +25,6 @@ class CommitSchedule:
 
     async def due(self) -> None:
         """Wait until the next commit is due."""
-        try:
-            async with asyncio.timeout(self._every_s):
-                await self._enough.wait()
-        except TimeoutError:
-            pass
+        await wait_for_event(self._enough, self._every_s)
         self._enough.clear()
         self._finished = 0

@@ -26,6 +26,7 @@ from ottla.client.offsets import IsolationLevel, OffsetAndTime, OffsetSpec, find
 from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.common.backoff import Backoff
 
 T = TypeVar("T")
 
@@ -152,11 +153,6 @@ class Consumer:
         return group or self._reader.last_error
 
     @property
-    def in_group(self) -> bool:
-        """Return whether the consumer has a `group_id`."""
-        return self._group is not None
-
-    @property
     def group_session(self) -> GroupSession:
         """Internal: lets a transaction commit this consumer's positions. Raises ClientError without a `group_id`."""
         self._check()
@@ -205,17 +201,9 @@ class Consumer:
         return self
 
     async def _connect(self) -> None:
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + self._max_block_s
-        while True:
-            try:
-                await self._view.refresh([])
-            except NoBrokerError:
-                if loop.time() > deadline_s:
-                    raise
-                await asyncio.sleep(REFRESH_PAUSE_S)
-            else:
-                return
+        await Backoff(REFRESH_PAUSE_S).retry(
+            lambda: self._view.refresh([]), self._max_block_s, lambda error: isinstance(error, NoBrokerError)
+        )
 
     async def stop(self, *, commit: bool = True) -> None:
         """Leave the group and close the consumer. Buffered records that `poll` has not returned are discarded.

@@ -10,6 +10,7 @@ import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerError, plain_reason
+from ottla.common.backoff import Backoff
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2, groups_pb2_grpc
@@ -94,18 +95,11 @@ class CoordinatorLink:
         max_wait_s: float,
     ) -> Reply:
         """Do the same as `call`, for a method of any service."""
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + max_wait_s
-        pause_s = PAUSE_S
-        while True:
-            try:
-                return await self._attempt_request(attempt, refusal, timeout_s)
-            except ClientError as error:
-                is_temporary = isinstance(error, NoBrokerError) or error.code in _RETRIED
-                if not is_temporary or not self._view.has_reached_node or loop.time() > deadline_s:
-                    raise
-            await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
-            pause_s = min(pause_s * 1.3, PAUSE_MAX_S)
+        return await Backoff(PAUSE_S, PAUSE_MAX_S, growth=1.3, rng=self._rng).retry(
+            lambda: self._attempt_request(attempt, refusal, timeout_s),
+            max_wait_s,
+            lambda error: (isinstance(error, NoBrokerError) or error.code in _RETRIED) and self._view.has_reached_node,
+        )
 
     async def _attempt_request(
         self, attempt: ChannelAttempt[Reply], refusal: Callable[[Reply], BrokerError | None], timeout_s: float

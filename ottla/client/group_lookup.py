@@ -7,7 +7,8 @@ import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import refused
-from ottla.client.errors import BrokerError, ClientError, NoBrokerError
+from ottla.client.errors import BrokerError, NoBrokerError
+from ottla.common.backoff import Backoff
 from ottla.v1 import admin_pb2
 from ottla.v1 import groups_pb2 as pb
 
@@ -21,21 +22,18 @@ ABSENT_S = 3.0
 async def find_coordinator(view: ClusterView, group_id: str) -> int:
     """Return the node that coordinates a group."""
     request = pb.FindCoordinatorRequest(group_ids=[group_id])
-    loop = asyncio.get_running_loop()
-    deadline_s = loop.time() + MAX_WAIT_S
-    while True:
+
+    async def ask() -> int:
         try:
             reply = await view.ask_groups(lambda stub, timeout: stub.FindCoordinator(request, timeout=timeout))
-            coordinator = reply.coordinators[0]
-            if not coordinator.HasField("error"):
-                return coordinator.node_id
-            raise BrokerError(coordinator.error)
-        except ClientError as error:
-            if not error.retriable or not view.has_reached_node or loop.time() > deadline_s:
-                raise
         except grpc.aio.AioRpcError as error:
             raise BrokerError.of_call(error) from error
-        await asyncio.sleep(PAUSE_S)
+        coordinator = reply.coordinators[0]
+        if coordinator.HasField("error"):
+            raise BrokerError(coordinator.error)
+        return coordinator.node_id
+
+    return await Backoff(PAUSE_S).retry(ask, MAX_WAIT_S, lambda error: error.retriable and view.has_reached_node)
 
 
 async def list_groups(view: ClusterView, states: Sequence[str], types: Sequence[str]) -> list[pb.ListedGroup]:

@@ -9,6 +9,7 @@ from uuid import UUID
 from ottla.client.coordinator_link import CoordinatorLink, refused
 from ottla.client.errors import DENIALS, BrokerError, ClientError
 from ottla.client.membership_state import JOINING, MemberSettings, MembershipState
+from ottla.common.concurrency import wait_for_event
 from ottla.errors import ErrorCode
 from ottla.v1 import groups_pb2 as pb
 
@@ -75,11 +76,7 @@ class GroupMembership:
         """Send heartbeats while this is a member, until cancelled."""
         loop = asyncio.get_running_loop()
         while True:
-            try:
-                async with asyncio.timeout(self._pause_s if self.state.member_id else None):
-                    await self._heartbeat_due.wait()
-            except TimeoutError:
-                pass
+            await wait_for_event(self._heartbeat_due, self._pause_s if self.state.member_id else None)
             self._heartbeat_due.clear()
             idle_s = 0.0 if self.polling else loop.time() - self.polled_s
             if not self.state.member_id:

@@ -21,7 +21,7 @@ from ottla.client.fetching.partition_reader import PartitionReader
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.records import OffsetAndMetadata, TopicPartition
-from ottla.common.concurrency import wait_for_futures
+from ottla.common.concurrency import wait_for_event, wait_for_futures
 from ottla.errors import ErrorCode
 
 CLOSE_MAX_WAIT_S = 5.0
@@ -381,11 +381,7 @@ class GroupSession:
         """Update the subscription when the topics that match its pattern change."""
         while True:
             pause_s = self._max_age_s if self.topics else min(self._max_age_s, NEW_TOPIC_S)
-            try:
-                async with asyncio.timeout(pause_s if self._pattern is not None else None):
-                    await self._subscription_changed.wait()
-            except TimeoutError:
-                pass
+            await wait_for_event(self._subscription_changed, pause_s if self._pattern is not None else None)
             self._subscription_changed.clear()
             pattern = self._pattern
             if pattern is None:

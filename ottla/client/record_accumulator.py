@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property
 
 from ottla.client.background import Background
@@ -12,7 +12,6 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.delayed.sender import DelayedSender, NewDelayed
 from ottla.client.errors import (
-    BrokerError,
     BufferFullError,
     ClientError,
     ClosedError,
@@ -26,6 +25,7 @@ from ottla.client.record_limits import may_exceed, too_large
 from ottla.client.records import BYTES, checked_headers_size, no_bytes
 from ottla.client.sender import Sender, SenderSettings
 from ottla.client.unreported_failures import UnreportedFailures
+from ottla.common.backoff import Backoff
 from ottla.common.clock import wall_ms
 from ottla.common.wording import counted
 from ottla.records.batch import HEADER_BYTES
@@ -242,19 +242,8 @@ class RecordAccumulator:
 
         await self._retry_until_max_block(refresh)
 
-    async def _retry_until_max_block(self, attempt: Callable[[], "asyncio.Future[None] | object"]) -> None:
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + self.max_block_s
-        while True:
-            try:
-                await attempt()  # type: ignore[misc]
-            except (NoBrokerError, BrokerError) as error:
-                lasting = isinstance(error, BrokerError) and not error.retriable
-                if lasting or loop.time() > deadline_s:
-                    raise
-                await asyncio.sleep(METADATA_PAUSE_S)
-            else:
-                return
+    async def _retry_until_max_block(self, attempt: Callable[[], Awaitable[object]]) -> None:
+        await Backoff(METADATA_PAUSE_S).retry(attempt, self.max_block_s)
 
     async def _await_room(self) -> None:
         try:

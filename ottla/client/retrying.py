@@ -1,11 +1,10 @@
 """Retries requests to partition leaders while the leaders change."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import ClientError
+from ottla.common.backoff import Backoff
 
 T = TypeVar("T")
 
@@ -17,13 +16,4 @@ async def retry_while_unavailable(view: ClusterView, topics: Sequence[str], ask:
     """Return the first successful result, after retries with new metadata for temporary errors. Raises the last
     error.
     """
-    loop = asyncio.get_running_loop()
-    deadline_s = loop.time() + MAX_WAIT_S
-    while True:
-        try:
-            return await ask()
-        except ClientError as error:
-            if not error.retriable or loop.time() > deadline_s:
-                raise
-        await asyncio.sleep(PAUSE_S)
-        await view.refresh(topics)
+    return await Backoff(PAUSE_S).retry(ask, MAX_WAIT_S, before_retry=lambda _: view.refresh(topics))

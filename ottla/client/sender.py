@@ -29,6 +29,7 @@ from ottla.client.errors import (
 )
 from ottla.client.liveness.standby_logins import keep_standby_logins
 from ottla.client.unreported_failures import UnreportedFailures
+from ottla.common.backoff import Backoff
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 from ottla.records.compression import Compression
@@ -392,7 +393,7 @@ class Sender:
 
     async def _refresh(self) -> None:
         """Refresh the metadata while a partition has no known leader, or its leader has just failed."""
-        pause_s = REFRESH_PAUSE_S
+        backoff = Backoff(REFRESH_PAUSE_S, REFRESH_PAUSE_MAX_S, growth=1.4, rng=self._rng)
         while True:
             await self._stale.wait()
             self._stale.clear()
@@ -402,9 +403,8 @@ class Sender:
                 self._stale.set()
             if any(self._needs_leader(queue) for queue in self._busy):
                 self._stale.set()
-            pause_s = min(pause_s * 1.4, REFRESH_PAUSE_MAX_S) if self._stale.is_set() else REFRESH_PAUSE_S
             self._wake.set()
-            await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
+            await asyncio.sleep(backoff.after_round_s(was_in_vain=self._stale.is_set()))
 
     def _needs_leader(self, queue: PartitionQueue) -> bool:
         leader = self._view.leader(queue.topic, queue.partition)

@@ -23,6 +23,7 @@ from ottla.client.producer import CompressionName, Producer
 from ottla.client.records import TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.table.state import MIN_DELETE_RETENTION_MS
+from ottla.common.backoff import Backoff
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
@@ -145,16 +146,13 @@ class TopicCopy:
         return await self._through_outages(ask)
 
     async def _through_outages(self, ask: Callable[[], Awaitable[T]]) -> T:
-        now = asyncio.get_running_loop().time
-        deadline_s = now() + OUTAGE_S
-        while True:
-            try:
-                return await ask()
-            except ClientError as error:
-                if not error.retriable or error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION or now() > deadline_s:
-                    raise
-                self._on_slow(str(error))
-            await asyncio.sleep(PAUSE_S)
+        def is_outage(error: OttlaError) -> bool:
+            return error.retriable and error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+        async def report(error: OttlaError) -> None:
+            self._on_slow(str(error))
+
+        return await Backoff(PAUSE_S).retry(ask, OUTAGE_S, is_outage, report)
 
     async def _settings(self, topic: str) -> dict[str, str]:
         return {

@@ -29,6 +29,15 @@ async def wait_for_futures(
         raise
 
 
+async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
+    """Wait until an event is set, but no longer than `timeout_s` unless that is None. Returns False after that time."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await event.wait()
+    except TimeoutError:
+        return False
+
+
 async def shielded(future: asyncio.Future[T]) -> T:
     """Wait for a future without cancelling it when this task is cancelled, as `asyncio.shield` does.
 

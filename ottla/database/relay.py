@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from ottla.client.producer import Producer
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.common.backoff import Backoff
 from ottla.common.concurrency import run_until_first_ends, wait_for_futures
 from ottla.database import lease
 from ottla.database.database import Database
@@ -129,7 +130,7 @@ class Relay:
 
     async def _start_sends(self, producer: Producer, sending: dict[str, "asyncio.Task[None]"]) -> None:
         """Start a task for the next rows of each topic that has none. Raises the errors of these tasks."""
-        loop, closed, pause_s = asyncio.get_running_loop(), ClosedTopics(), PAUSE_S
+        loop, closed, backoff = asyncio.get_running_loop(), ClosedTopics(), Backoff(PAUSE_S, PAUSE_MAX_S, growth=1.5)
         while True:
             for topic in [topic for topic, task in sending.items() if task.done()]:
                 sending.pop(topic).result()
@@ -140,7 +141,7 @@ class Relay:
             for topic, rows in by_topic.items():
                 # No task group: it would cancel at once, but `_send` lets records in flight arrive first.
                 sending[topic] = loop.create_task(self._send_rows(OutboxBatch(producer, closed), rows))
-            pause_s = PAUSE_S if by_topic else min(1.5 * pause_s, PAUSE_MAX_S)
+            pause_s = backoff.after_round_s(was_in_vain=not by_topic)
             if sending:
                 await wait_for_futures(sending.values(), timeout_s=pause_s, until_first=True)
             else:

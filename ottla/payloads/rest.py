@@ -1,12 +1,14 @@
 """The HTTP client for schema registries."""
 
 import asyncio
+import math
 import ssl
 from typing import TypeVar
 from urllib.parse import unquote, urlsplit
 
 import msgspec
 
+from ottla.common.backoff import Backoff
 from ottla.payloads.errors import SchemaRegistryError
 
 try:
@@ -62,12 +64,12 @@ class Rest:
         return await self._request("POST", path, msgspec.json.encode(body), response_type)
 
     async def _request(self, method: str, path: str, body: bytes | None, response_type: type[T]) -> T:
-        last = "no answer"
+        last, backoff = "no answer", Backoff(PAUSE_S, math.inf)
         try:
             async with asyncio.timeout(self._timeout_s):
                 for number in range(TRIES):
                     if number:
-                        await asyncio.sleep(PAUSE_S * 2 ** (number - 1))
+                        await asyncio.sleep(backoff.next_s())
                     # The first attempt ends early, in case its connection hangs. The others allow for a slow link.
                     limit_s = self._timeout_s if number else self._timeout_s / TRIES
                     try:

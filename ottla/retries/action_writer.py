@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Hashable, Sequence
 from typing import NamedTuple
 
-from ottla.common.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends, wait_for_event
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries.buffered_records import BufferedRecords
@@ -173,10 +173,7 @@ class ActionWriter:
         """Write the engine's actions in order, many at a time."""
         while True:
             refused: Sequence[RetryAction] = ()
-            try:
-                async with asyncio.timeout(REFUSED_PAUSE_S if self._refused else None):
-                    await self._to_write.wait()
-            except TimeoutError:
+            if not await wait_for_event(self._to_write, REFUSED_PAUSE_S if self._refused else None):
                 refused = self._refused.take()
             self._to_write.clear()
             self._writes = True

@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable
 
 import grpc
 
-from ottla.common.concurrency import cancelled_by_us
+from ottla.common.backoff import Backoff
+from ottla.common.concurrency import cancelled_by_us, wait_for_event
 from ottla.errors import ErrorCode, OttlaError
 
 log = logging.getLogger("ottla")
@@ -55,21 +56,21 @@ class Outage:
     def __init__(self, what: str) -> None:
         """`what` names what is impossible during the outage, and begins the log message."""
         self._what = what
-        self._pause_s = INITIAL_BACKOFF_S
+        self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._failed_s = self._logged_s = float("-inf")
 
     def on_failure(self, error: BaseException, now_s: float) -> float:
         """Note a failed attempt. Returns how many seconds to wait."""
         if now_s - self._failed_s > RESET_AFTER_S:
-            self._pause_s, self._logged_s = INITIAL_BACKOFF_S, float("-inf")
+            self._backoff.reset()
+            self._logged_s = float("-inf")
         if now_s - self._logged_s >= LOG_INTERVAL_S:
             self._logged_s = now_s
             # SQLAlchemy's errors continue with the statement and a link.
             reason = str(error).partition("\n")[0] or repr(error)
             log.warning("%s; retrying: %s", self._what, reason)
-        pause_s = self._pause_s
+        pause_s = self._backoff.next_s()
         self._failed_s = now_s + pause_s
-        self._pause_s = min(2 * pause_s, MAX_BACKOFF_S)
         return pause_s
 
 
@@ -91,8 +92,4 @@ async def through_outages(
             pause_s = outage.on_failure(error, asyncio.get_running_loop().time())
         else:
             return
-        try:
-            async with asyncio.timeout(pause_s):
-                await stopping.wait()
-        except TimeoutError:
-            continue
+        await wait_for_event(stopping, pause_s)

@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
-from ottla.common.concurrency import cancelled_by_us
+from ottla.common.backoff import Backoff
+from ottla.common.concurrency import cancelled_by_us, wait_for_event
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries import topic_names
@@ -197,11 +198,11 @@ class PartitionWorker:
                 pause_s = outage.on_failure(error, loop.time())
                 if on_error is not None:
                     on_error(error)
-            await self._until_leaving(pause_s)
+            backoff = Backoff(pause_s, PAUSE_MAX_S)
+            await wait_for_event(self._leaving, backoff.next_s())
             # A fenced member may have lost the partition without knowing it; the coordinator knows.
             while not self._leaving.is_set() and not await self._is_still_owner():
-                pause_s = min(2 * pause_s, PAUSE_MAX_S)
-                await self._until_leaving(pause_s)
+                await wait_for_event(self._leaving, backoff.next_s())
 
     async def leave(self, max_wait_s: float | None = None) -> bool:
         """Let the running handlers finish, and commit the position. Returns whether it was committed.
@@ -242,13 +243,6 @@ class PartitionWorker:
             return True
         self._committed = committed
         return False
-
-    async def _until_leaving(self, limit_s: float) -> None:
-        try:
-            async with asyncio.timeout(limit_s):
-                await self._leaving.wait()
-        except TimeoutError:
-            return
 
     async def _serve(self) -> None:
         async with self._owner.turn():

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 from typing import Any
 
+from ottla.common.backoff import Backoff
 from ottla.common.clock import real_time
 from ottla.errors import ErrorCode, OttlaError
 
@@ -24,7 +25,8 @@ class ConditionWait:
         """Describes the expected state, for the error."""
         self._timeout_s = timeout_s
         self._ends_s = _now_s() + timeout_s
-        self.pause_s = FIRST_PAUSE_S
+        self._backoff = Backoff(FIRST_PAUSE_S, LAST_PAUSE_S)
+        self.pause_s = self._backoff.next_s()
         """How long to wait before the next check."""
         self.over = False
         """Whether the last check found the condition met."""
@@ -35,7 +37,7 @@ class ConditionWait:
         self.over = not obstacle
         if obstacle and _now_s() > self._ends_s:
             raise TimedOutError(f"condition not met within {self._timeout_s:g} s: {self._what}; last seen: {obstacle}")
-        self.pause_s = min(2 * self.pause_s, LAST_PAUSE_S)
+        self.pause_s = self._backoff.next_s()
 
 
 def _now_s() -> float:

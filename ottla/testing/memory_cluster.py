@@ -12,6 +12,7 @@ from ottla.app.large_values import LargeValues
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.common.concurrency import wait_for_event
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Record
 from ottla.retries.core.key_scheduler import NEVER_MS
@@ -300,10 +301,7 @@ class MemoryMember:
         polled = self._take_records(max_records)
         if not polled:
             self.more.clear()
-            try:
-                async with asyncio.timeout(timeout_s):
-                    await self.more.wait()
-            except TimeoutError:
+            if not await wait_for_event(self.more, timeout_s):
                 return []
             polled = self._take_records(max_records)
         return polled

@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-from contextlib import suppress
 from dataclasses import dataclass
 
 from ottla.cluster.counters import ConsumerCounters
@@ -16,6 +15,7 @@ from ottla.cluster.messaging.log_access.dependencies import ReadDependencies
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.common.clock import Clock
+from ottla.common.concurrency import wait_for_event
 from ottla.common.formats import LEVEL_8
 from ottla.retries.core.key_scheduler import NEVER_MS
 
@@ -49,6 +49,4 @@ class NodeDueClock:
     async def wait(self, event: asyncio.Event, until_ms: int) -> None:
         """Wait for the event, but no longer than until `until_ms`."""
         left_s = None if until_ms == NEVER_MS else max(0.0, (until_ms - self.now_ms()) / 1000)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(left_s):
-                await event.wait()
+        await wait_for_event(event, left_s)

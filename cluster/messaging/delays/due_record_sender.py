@@ -5,13 +5,13 @@ their request ids, so the topic's leader recognizes duplicates.
 """
 
 import asyncio
-from contextlib import suppress
 
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext, PartitionDelivery
 from ottla.cluster.messaging.delays.records import DelayKey
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery
+from ottla.common.concurrency import wait_for_event
 from ottla.storage.work_steps import yield_to_loop
 
 DUE_PER_STEP = 1000
@@ -36,9 +36,7 @@ class DueRecordSender:
             while True:
                 alarm.clear()
                 wait_s = await self._start_deliveries(tasks)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(wait_s):
-                        await alarm.wait()
+                await wait_for_event(alarm, wait_s)
 
     async def _start_deliveries(self, tasks: asyncio.TaskGroup) -> float | None:
         """Start deliveries. Returns the seconds until the next check, or None to wait for the alarm."""

@@ -5,7 +5,7 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.slices import in_slices
@@ -15,6 +15,7 @@ from ottla.cluster.object_storage.messages import BackupError, CutStep
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.transactions.core.records import TransactionMetadata
+from ottla.common.concurrency import wait_for_event
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
@@ -176,9 +177,7 @@ class LeaderCuts:
         cut.starts.clear()
         if cut.pending and not cut.error:
             cut.finished.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(COLLECT_S):
-                    await cut.finished.wait()
+            await wait_for_event(cut.finished, COLLECT_S)
         if cut.error is not None:
             raise cut.error
         logs, cut.uploaded = cut.uploaded[:LOGS_PER_REPLY], cut.uploaded[LOGS_PER_REPLY:]

@@ -8,7 +8,6 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Iterator
-from contextlib import suppress
 from enum import Enum
 from itertools import islice
 from typing import NamedTuple
@@ -30,6 +29,7 @@ from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import ElectedState, LeaderState
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_config import URL_KEY
@@ -139,9 +139,7 @@ class LeaderScheduler:
                     elif self._next_job(partition, progress):
                         progress.is_busy = True
                         tasks.create_task(self._work(partition, progress))
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(SWEEP_S):
-                        await self.wake.wait()
+                await wait_for_event(self.wake, SWEEP_S)
 
     async def _work(self, partition: Partition, progress: _Progress) -> None:
         while _is_elected(partition) and (job := self._next_job(partition, progress)):

@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 from ottla.chaos.clients.ports import ClientSetup
@@ -13,6 +12,7 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.common.concurrency import wait_for_event
 from ottla.test_cluster.nodes import Action, perform_on_all
 
 FAILOVER_POLL_S = 0.02
@@ -80,9 +80,7 @@ class Injection:
             while not (self.interrupted.is_set() or await self.failover.has_ended(node, now, earliest_end)):
                 await self.hold(FAILOVER_POLL_S)
             return
-        with suppress(TimeoutError):
-            async with asyncio.timeout(self.seconds if seconds is None else seconds):
-                await self.interrupted.wait()
+        await wait_for_event(self.interrupted, self.seconds if seconds is None else seconds)
 
 
 class FaultKind:

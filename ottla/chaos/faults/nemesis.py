@@ -4,7 +4,6 @@ import asyncio
 import math
 import random
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Protocol
 
 from ottla.chaos.clients.workload import WorkloadClients, wait_while
@@ -18,7 +17,7 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import APP_ROLE, BASELINE_S, ChaosScenario, FaultMoment
 from ottla.chaos.targets.ports import ChaosTarget
-from ottla.common.concurrency import wait_for_futures
+from ottla.common.concurrency import wait_for_event, wait_for_futures
 
 POLL_S = 0.1
 
@@ -233,9 +232,7 @@ class Nemesis:
             self._recorder.record(WarningRaised(self._recorder.now(), text))
 
     async def _wait_until(self, time: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(time - self._recorder.now()):
-                await self._interrupted.wait()
+        await wait_for_event(self._interrupted, time - self._recorder.now())
 
     async def _choose_nodes(self, fault: PlannedFault, rng: random.Random) -> tuple[int, ...]:
         """Wait until nodes without a fault have the role. Returns none if no node gets it after the other faults."""

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import cast
 
 import msgspec
@@ -28,6 +27,7 @@ from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.shares.messages import LOAD_SHARE_PARTITION, SHARE_STATE
 from ottla.cluster.transactions.markers import WRITE_MARKERS
 from ottla.cluster.transactions.service import VERIFY
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.common.wording import counted
 from ottla.errors import OttlaError, first_error
@@ -176,9 +176,7 @@ class SimulatedTarget:
 
         disk.on_step = on_step
         try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(CHECKPOINT_ROUND_S):
-                    await begun.wait()
+            await wait_for_event(begun, CHECKPOINT_ROUND_S)
         finally:
             disk.on_step = self._checkpoint_begun = None
             begun.set()

@@ -5,7 +5,6 @@ look the same to a broker. So this producer gets a new epoch after a request wit
 request into a transaction of the same epoch.
 """
 
-import asyncio
 import random
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -20,7 +19,8 @@ from ottla.chaos.transactions.ports import CALL_TIMEOUT_S, ProcessorSetup
 from ottla.client.errors import ClientError, NoBrokerError
 from ottla.client.kafka.client import TRANSACTION_KEY
 from ottla.client.kafka.errors import raise_for_code
-from ottla.errors import ErrorCode
+from ottla.common.backoff import Backoff
+from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import BatchBuilder
 from ottla.wire.messages import add_partitions_to_txn as add_partitions
 from ottla.wire.messages import txn_offset_commit as offset_commit
@@ -145,18 +145,15 @@ class SimTransactionalProducer:
             await self._send_once(request)
 
     async def _retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
-        loop, backoff_s = asyncio.get_running_loop(), BACKOFF_S
-        deadline_s = loop.time() + CALL_TIMEOUT_S
-        while True:
-            try:
-                return await attempt()
-            except ClientError as error:
-                gives_up = error.code not in RETRIED_IN_TRANSACTIONS or loop.time() > deadline_s
-                self._needs_epoch |= gives_up or isinstance(error, NoBrokerError)
-                if gives_up:
-                    raise
-            await asyncio.sleep(backoff_s)
-            backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
+        def is_temporary(error: OttlaError) -> bool:
+            self._needs_epoch |= isinstance(error, NoBrokerError)
+            return error.code in RETRIED_IN_TRANSACTIONS
+
+        try:
+            return await Backoff(BACKOFF_S, BACKOFF_MAX_S).retry(attempt, CALL_TIMEOUT_S, is_temporary)
+        except ClientError:
+            self._needs_epoch = True
+            raise
 
     async def _send_once(self, request: Request) -> Any:
         """Return the part of the response that has the error code. Raises ClientError for an error."""

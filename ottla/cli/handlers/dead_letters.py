@@ -16,6 +16,7 @@ from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, echo_time, time_ms
 from ottla.common.commands import command_line
+from ottla.common.concurrency import wait_for_event
 from ottla.common.durations import DurationError, seconds
 from ottla.common.stop_signals import on_stop_signal
 from ottla.common.wording import counted
@@ -268,9 +269,7 @@ async def _redrive_periodically(group: str, bootstrap: str, filters: Mapping[str
                     echo(f"ottla: {error}", err=True)
                 else:
                     echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {counted(count, 'dead letter')} redriven")
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(every_s):
-                        await stopped.wait()
+                await wait_for_event(stopped, every_s)
 
 
 def _filter_arguments(topic: str, key: str, exception: str, since: str) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
 from ottla.cli.handlers.worker import REPORT, STOP, ExitCode
 from ottla.cli.terminal import echo
 from ottla.common.child_process import KILL, ChildProcess, RestartBackoff
-from ottla.common.concurrency import run_until_first_ends, wait_for_futures
+from ottla.common.concurrency import run_until_first_ends, wait_for_event, wait_for_futures
 
 RESPONSE_S = 1.0
 """How long a process may take to report its state."""
@@ -202,9 +202,7 @@ class WorkerPool:
                 return
             pause_s = backoff.note_failure(asyncio.get_running_loop().time())
             echo(f"ottla: a process has ended ({_cause(code)}); restarting in {pause_s:g} s", err=True)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await self._stopping.wait()
+            await wait_for_event(self._stopping, pause_s)
 
     async def _run_worker(self) -> int:
         worker = await WorkerProcess.start(self._target)

@@ -29,6 +29,7 @@ from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.fetching.value_download import ValueDownload
 from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
+from ottla.common.backoff import Backoff
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 from ottla.records.placeholders import decode_with_placeholders
@@ -286,7 +287,7 @@ class PartitionReader:
 
     async def run_subscriptions(self) -> None:
         """Subscribe every partition without a stream at its current leader."""
-        pause_s = REFRESH_PAUSE_S
+        backoff = Backoff(REFRESH_PAUSE_S, REFRESH_PAUSE_MAX_S, growth=1.5, rng=self._rng)
         while True:
             await self._needs_subscription.wait()
             self._needs_subscription.clear()
@@ -296,7 +297,7 @@ class PartitionReader:
                 if position.link is None and not position.paused
             ]
             if not lost:
-                pause_s = REFRESH_PAUSE_S
+                backoff.reset()
                 continue
             try:
                 await self._view.refresh(sorted({topic_partition.topic for topic_partition in lost}))
@@ -308,8 +309,7 @@ class PartitionReader:
                 self._needs_subscription.set()
             for topic_partition in lost:
                 self._subscribe(topic_partition)
-            await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
-            pause_s = min(pause_s * 1.5, REFRESH_PAUSE_MAX_S)
+            await asyncio.sleep(backoff.next_s())
 
     async def watch_leaders(self) -> None:
         """Move the subscriptions of a hanging leader to its successor.

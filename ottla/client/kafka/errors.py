@@ -1,10 +1,10 @@
 """Turns the error codes of the Kafka protocol into exceptions, and retries requests after the retriable ones."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar, cast
 
-from ottla.client.errors import BrokerError, ClientError
+from ottla.client.errors import BrokerError
+from ottla.common.backoff import Backoff
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2
 
@@ -46,12 +46,4 @@ def broker_error(code: int, message: str | None, subject: str) -> BrokerError:
 
 async def retry_while_unavailable(attempt: Callable[[], Awaitable[T]]) -> T:
     """Repeat an attempt while it fails with a retriable error. Raises the last error after `RETRY_TIMEOUT_S`."""
-    loop = asyncio.get_running_loop()
-    deadline_s = loop.time() + RETRY_TIMEOUT_S
-    while True:
-        try:
-            return await attempt()
-        except ClientError as error:
-            if not error.retriable or loop.time() > deadline_s:
-                raise
-        await asyncio.sleep(RETRY_BACKOFF_S)
+    return await Backoff(RETRY_BACKOFF_S).retry(attempt, RETRY_TIMEOUT_S)

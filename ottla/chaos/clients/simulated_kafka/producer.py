@@ -15,6 +15,7 @@ from ottla.client.batches import MAX_IN_FLIGHT
 from ottla.client.errors import ClientError, NoBrokerError
 from ottla.client.kafka.connection import BrokerConnection
 from ottla.client.kafka.errors import RETRIABLE, raise_for_code
+from ottla.common.backoff import Backoff
 from ottla.errors import ErrorCode
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder
@@ -72,7 +73,7 @@ class _BatchSender:
         self._in_flight: deque[_SealedBatch] = deque()
         self._results: dict[str, int | ClientError] = {}
         self._state: Literal["starting", "sending", "draining", "bumping-epoch"] = "starting"
-        self._backoff_s = BACKOFF_S
+        self._backoff = Backoff(BACKOFF_S, BACKOFF_MAX_S)
         self._leader = -1
         self._connection: BrokerConnection | None = None
         self._receiving = asyncio.Lock()
@@ -107,8 +108,7 @@ class _BatchSender:
     async def _resume_sending(self) -> None:
         """Send from the first unacknowledged batch on, to the leader."""
         if self._state != "starting":
-            await asyncio.sleep(self._backoff_s)
-            self._backoff_s = min(2 * self._backoff_s, BACKOFF_MAX_S)
+            await asyncio.sleep(self._backoff.next_s())
         if self._state == "bumping-epoch":
             self._unsent[:0] = self._begin_epoch()
             self._state = "draining"
@@ -190,5 +190,5 @@ class _BatchSender:
         while (earlier := self._unacknowledged.popleft()) is not batch:
             self._results |= dict.fromkeys(earlier.values, -1)
         self._results |= {value: offset for offset, value in enumerate(batch.values, outcome.base_offset)}
-        self._backoff_s = BACKOFF_S
+        self._backoff.reset()
         self._send_batches()
