@@ -144,19 +144,19 @@ class ReplicaFetcher:
         self._rng = rng
         self._truncations = truncations
         self._following: dict[TopicIdPartition, _FollowedPartition] = {}
-        self._by_number: dict[int, _FollowedPartition] = {}
-        self._last_number = 0
-        self._to_subscribe: dict[TopicIdPartition, None] = {}
+        self._by_number: dict[int, _FollowedPartition] = {}  # The followed partitions whose `number` is not 0.
+        self._last_number = 0  # It only grows, also across streams.
+        self._to_subscribe: dict[TopicIdPartition, None] = {}  # The due ones; a subset of `_following`, like `_to_ack`.
         self._to_unsubscribe: list[int] = []
         self._to_ack: dict[TopicIdPartition, None] = {}
-        self._no_room: list[int] = []
+        self._no_room: list[int] = []  # The subscriptions to report as ended by a full disk.
         self._is_broker_epoch_due = False
         self._is_keepalive_due = False
-        self._appended_bytes = 0
-        self._reported_appended_bytes = 0
+        self._appended_bytes = 0  # All batches received on this stream, also those that were dropped.
+        self._reported_appended_bytes = 0  # What the leader knows of these; it reopens its window by them.
         self._wake = asyncio.Event()
         self._grants = Grants(quota, self._wake.set)
-        self._has_partitions = asyncio.Event()
+        self._has_partitions = asyncio.Event()  # Set exactly while `_following` is not empty.
         self._diverged: dict[int, tuple[int, int] | Purge | int] = {}
         """By subscription: the leader's `diverged_at`, `purge` or `superseding_offset`."""
         self._has_diverged = asyncio.Event()
@@ -294,7 +294,8 @@ class ReplicaFetcher:
         if not (subscribe or unsubscribe or acks or grants or appended or self._is_keepalive_due):
             return None
         self._is_keepalive_due = False
-        epoch, self._is_broker_epoch_due = self._incarnation.broker_epoch if self._is_broker_epoch_due else -1, False
+        epoch = self._incarnation.broker_epoch if self._is_broker_epoch_due else -1
+        self._is_broker_epoch_due = False
         return FollowerFrame(
             subscribe=subscribe,
             unsubscribe=unsubscribe,

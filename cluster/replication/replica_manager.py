@@ -97,6 +97,7 @@ class ReplicaManager:
         self.replaced_logs = ReplacedLogs(directory, self.stray_logs)
         self.truncations = TruncationGuard(self.stray_logs, RESERVE_BYTES)
         self._unconfirmed: dict[PartitionLog, int] = {}
+        """`Partition.unconfirmed_end` of the logs that have no replica yet."""
         self._directory = directory
         self.open_logs = directory.logs.values()
         """All open logs, including those that have no role yet."""
@@ -121,9 +122,10 @@ class ReplicaManager:
         self._sessions: dict[int, LeaderSession] = {}
         """The newest stream of each follower, while it is open."""
         self._following: dict[TopicIdPartition, ReplicaFetcher] = {}
-        self._by_log: dict[PartitionLog, Partition] = {}
-        self._tasks: asyncio.TaskGroup | None = None
-        self._failed_creations: dict[TopicIdPartition, None] = {}
+        """A replica's only fetcher, while it follows a leader."""
+        self._by_log: dict[PartitionLog, Partition] = {}  # The same replicas as in `partitions`.
+        self._tasks: asyncio.TaskGroup | None = None  # None until `run_replication`, which starts the earlier fetchers.
+        self._failed_creations: dict[TopicIdPartition, None] = {}  # Those whose error is logged already.
         self._health_changed = asyncio.Event()
         self._isr_changes = isr_changes
         self._leader_quota = ReplicationQuota(node_id, clock)

@@ -66,11 +66,7 @@ class RefusedWrites:
         return bool(self._actions)
 
     def add(self, key: Hashable, action: RetryAction) -> None:
-        """Keep a write.
-
-        Args:
-            key: The key of its record, or a unique value for a record without one.
-        """
+        """Keep a write. `key` is that of its record, or a unique value for a record without one."""
         self._actions[key].append(action)
 
     def take(self) -> list[RetryAction]:
@@ -112,13 +108,14 @@ class ActionWriter:
         self.reasons: dict[int, FailureReason] = {}
         """Why each record was given up, by offset, until its dead letter is written."""
         self._to_write = asyncio.Event()
-        self._written_to = -1
+        self._written_to = -1  # The offset of our last confirmed resolution in the retry log.
         self._unconfirmed: dict[Hashable, int] = {}
         """The source offset of each key's last record whose copy was sent to the retry log and is not confirmed."""
         self._refused = RefusedWrites()
-        self._writes, self._settled = False, asyncio.Event()
-        self._redrives = 0
-        self._ended = False
+        self._is_writing = False  # From taking actions until the tail has seen `_written_to`.
+        self._settled = asyncio.Event()  # Set whenever `_is_writing` ends, and when `run` does.
+        self._redrives = 0  # Counts those of users. If one comes during a cleaning, nothing is deleted.
+        self._ended = False  # Whether `run` has ended. It never runs again.
 
     async def run(self, failed: "asyncio.Future[None]") -> None:
         """Write to and watch the retry log until cancelled. Raises FencedError, append errors and that of `failed`."""
@@ -134,7 +131,7 @@ class ActionWriter:
 
     async def settle(self) -> bool:
         """Wait until no action is left. Returns False if `run` has ended."""
-        while not self._ended and (self._engine.has_actions or self._writes):
+        while not self._ended and (self._engine.has_actions or self._is_writing):
             self._settled.clear()
             await self._settled.wait()
         return not self._ended
@@ -176,16 +173,17 @@ class ActionWriter:
             if not await wait_for_event(self._to_write, REFUSED_PAUSE_S if self._refused else None):
                 refused = self._refused.take()
             self._to_write.clear()
-            self._writes = True
+            self._is_writing = True
             await self._write_actions(refused)
             while actions := self._engine.take_actions():
                 for start in range(0, len(actions), MAX_UNCONFIRMED_WRITES):
                     await self._write_actions(actions[start : start + MAX_UNCONFIRMED_WRITES])
-            if self._retry_log.length - 2 * self._engine.waiting > CLEAN_MIN:
+            obsolete = self._retry_log.length - 2 * self._engine.waiting  # A waiting record needs up to two.
+            if obsolete > CLEAN_MIN:
                 await self._clean()
             # Records that were written after another member's claim do not count.
             await self._retry_log.until_seen(self._written_to)
-            self._writes = False
+            self._is_writing = False
             self._settled.set()
 
     async def _write_actions(self, actions: Sequence[RetryAction]) -> None:
@@ -261,12 +259,14 @@ class ActionWriter:
                 key = self._engine.key_of(offset)
                 mark = mark._replace(after=self._unconfirmed.get(key, -1))
                 self._unconfirmed[key] = offset
-                return await self._retry_log.send(mark, self._buffered.by_offset[offset])
+                return await self._retry_log.begin_append(mark, self._buffered.by_offset[offset])
             case StoreAttempt(offset, dead_letter, tries, _):
-                return await self._retry_log.send(attempt_mark(RetryRecordType.ATTEMPT, offset, dead_letter, tries))
+                return await self._retry_log.begin_append(
+                    attempt_mark(RetryRecordType.ATTEMPT, offset, dead_letter, tries)
+                )
             case ResolveRetry(offset, dead_letter, how, key):
                 mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, offset, dead_letter, how=how)
-                return await self._retry_log.send(mark, key=key)
+                return await self._retry_log.begin_append(mark, key=key)
             case SendToDeadLetters(offset, tries, _, follows, unwanted):
                 reason = self.reasons.get(offset) or _reason(tries.reason, follows=follows, unwanted=unwanted)
                 record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
@@ -279,10 +279,10 @@ class ActionWriter:
         """Redrive the dead letters of a key that were written after a user had read them."""
         back, read_to = await self._dead_letters.of_key(self._source, action.key, action.read_to)
         redrive = Redrive(back, (), read_to, opened=True)
-        sent = await self._retry_log.send(
+        at = await self._retry_log.append(
             RetryLogRecord(RetryRecordType.REDRIVE), key=action.key, value=redrive.value()
         )
-        await self._retry_log.until_seen(await sent)
+        await self._retry_log.until_seen(at)
         self._engine.on_redrive(action.key, redrive)
         self._changed.set()
         if back:
@@ -305,10 +305,10 @@ class ActionWriter:
         for copy in rewritten_records(engine):
             if copy.place is not None:
                 record = (await read_copy(copy.place, retry_log, self._dead_letters))._replace(offset=copy.mark.offset)
-                last = await (await retry_log.send(copy.mark, record))
+                last = await retry_log.append(copy.mark, record)
                 engine.on_copy_moved(copy.mark.offset, RecordLocation(last))
             else:
-                last = await (await retry_log.send(copy.mark, key=copy.key, value=copy.value))
+                last = await retry_log.append(copy.mark, key=copy.key, value=copy.value)
         await retry_log.until_seen(last)
         if self._redrives != redrives:
             # The copies may be older than the last redrive.
@@ -319,11 +319,7 @@ class ActionWriter:
 
 
 def _reason(last: str, *, follows: bool, unwanted: bool) -> FailureReason:
-    """Return why a record is given up that has not just failed.
-
-    Args:
-        last: Its last failure.
-    """
+    """Return why a record is given up that has not just failed. `last` is its last failure."""
     if unwanted:
         return FailureReason(message=f"given up by a user; its last failure: {last or 'none'}")
     return FOLLOWED if follows else NEVER_RETURNED

@@ -121,14 +121,16 @@ class Dispatcher:
         self._clock = clock
         self._retry_log = RetryLog(logs, source, settings.cache_budget)
         self._engine = RetryEngine(settings.retry, RetryLogState(), 0, "", settings.limits)
+        """An empty one until `claim`."""
         self.buffered = BufferedRecords()
         self.has_memory = True
         """Whether the caller has memory for more records."""
-        self._awaited_ms = self._hot_key_check_ms = 0
+        self._awaited_ms = 0  # The engine's `next_due_ms` at the last `_wake`. An earlier one needs another wake-up.
+        self._hot_key_check_ms = 0
         self._longest_reason = 0
         self._changed = Wakeups(clock)
         self._writer: ActionWriter
-        self._calls: PartitionCalls | None = None
+        self._calls: PartitionCalls | None = None  # Set by `claim` in an app; None on a node.
 
     async def claim(self, position: tuple[int, str], member: str, topic_id: str, retry_log_id: str) -> None:
         """Take the partition over.
@@ -185,9 +187,10 @@ class Dispatcher:
                 orphan.offset,
             )
             record, reason = record._replace(offset=orphan.offset), ORPHANED._replace(attempts=orphan.tries.calls)
-            await (await self._dead_letters.send_to_dead_letters(self.source, record, reason, ""))
+            stored = await self._dead_letters.send_to_dead_letters(self.source, record, reason, "")
+            await stored
             mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, orphan.offset, how=Resolution.ORPHANED)
-            await (await self._retry_log.send(mark))
+            await self._retry_log.append(mark)
 
     # Methods for the caller that handles the records.
 
@@ -499,7 +502,7 @@ class Dispatcher:
         """Write that the owner left properly, so that no handler is suspected of ending this process. Call it after
         `settle` and the last commit.
         """
-        await (await self._retry_log.send(RetryLogRecord(RetryRecordType.LEFT)))
+        await self._retry_log.append(RetryLogRecord(RetryRecordType.LEFT))
 
     def _signal_change(self) -> None:
         if self._engine.has_actions:

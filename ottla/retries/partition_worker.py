@@ -107,10 +107,10 @@ class PartitionWorker:
         """None while the partition is not claimed. Each claim has its own."""
         self._former: Dispatcher | None = None
         """The last one, while the partition is not claimed."""
-        self._executor: Executor | None = None
-        self._leaving = asyncio.Event()
-        self._claims = 0
-        self._committed = (-1, "")
+        self._executor: Executor | None = None  # From the claim until its handlers have been drained.
+        self._leaving = asyncio.Event()  # Set by `leave`, and never cleared.
+        self._claims = 0  # The claims begun so far. The number makes the name of each one unique.
+        self._committed = (-1, "")  # What the group is known to have; this value if that is unknown.
 
     @property
     def is_ready(self) -> bool:

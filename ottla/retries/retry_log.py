@@ -1,4 +1,8 @@
-"""The retry log of one partition."""
+"""The retry log of one partition.
+
+The owner reads its own log while it writes. The reader, or *tail*, finds the redrives of users and the claims of other
+members. Our record is known to count once the tail has *seen* it: passed it without meeting another's claim.
+"""
 
 import asyncio
 from collections import deque
@@ -28,10 +32,12 @@ class RetryLog:
         self._partition = partition
         self._copies = RecordLookup(logs, topic, partition, cache_budget)
         self._tail = logs.follow(topic, partition)
-        self._seen: deque[Record] = deque()
-        self._seen_to = -1
-        self._progress = asyncio.Event()
-        self._claimed_at = self._claim_seen = -1
+        self._fetched: deque[Record] = deque()  # Read from the tail, and not looked at yet.
+        self._seen_to = -1  # The last offset that `next_redrive` has passed. It only grows.
+        self._progress = asyncio.Event()  # Set whenever `_seen_to` grows.
+        self._claimed_at = -1  # The offset of our newest claim. Each of our records names it.
+        self._tail_claim = -1
+        """The newest claim that the tail has passed. A redrive counts only under it."""
         self._member = self._source = self._log_id = ""
         self.length = 0
         """The number of records in the log, or somewhat more."""
@@ -54,26 +60,25 @@ class RetryLog:
         await self._read_into(retry_state, self._claimed_at)
         if (retry_state.claim, retry_state.owner) != (self._claimed_at, member):
             raise FencedError(f"{self!r} was cleaned or recreated while it was read")
-        self._claim_seen = self._claimed_at
+        self._tail_claim = self._claimed_at
         return retry_state
 
     async def reset(self, retry_state: RetryLogState, replayed: Sequence[int]) -> None:
         """Write that the group was reset, and update the state from `claim`. Raises FencedError.
 
-        Args:
-            replayed: The offsets of the waiting records that the group will read again.
+        `replayed` has the offsets of the waiting records that the group will read again.
         """
-        sent = await self.send(RetryLogRecord(RetryRecordType.RESET), value=msgspec.json.encode(replayed))
-        await self._read_into(retry_state, await sent)
+        at = await self.append(RetryLogRecord(RetryRecordType.RESET), value=msgspec.json.encode(replayed))
+        await self._read_into(retry_state, at)
         if retry_state.claim != self._claimed_at:
             raise FencedError(f"{self!r} was claimed by another member")
 
     async def _read_into(self, retry_state: RetryLogState, last: int) -> None:
         at = -1
         while at < last:
-            if not self._seen:
-                self._seen.extend(await self._tail.read())
-            record = self._seen.popleft()
+            if not self._fetched:
+                self._fetched.extend(await self._tail.read())
+            record = self._fetched.popleft()
             at, mark = record.offset, read(record.headers)
             if mark is not None:
                 retry_state.read(at, record.key, mark, record.value)
@@ -83,7 +88,7 @@ class RetryLog:
         """Write a new claim, so that the log is valid without the records before it. Returns when the task that waits
         for `next_redrive` has seen everything written before.
         """
-        await (await self.send(RetryLogRecord(RetryRecordType.LEFT)))
+        await self.append(RetryLogRecord(RetryRecordType.LEFT))
         await self._new_claim(committed)
         await self.until_seen(self._claimed_at)
 
@@ -91,12 +96,25 @@ class RetryLog:
         mark = RetryLogRecord(
             RetryRecordType.CLAIM, offset=committed, how=self._member, source=self._source, group=self._group
         )
-        self._claimed_at = await (await self._append(NewRecord(None, None, mark.headers())))
+        stored = await self._send(NewRecord(None, None, mark.headers()))
+        self._claimed_at = await stored
 
-    async def _append(self, record: NewRecord) -> Awaitable[int]:
+    async def _send(self, record: NewRecord) -> Awaitable[int]:
         return await self._logs.send(self._topic, self._partition, record._replace(topic_id=self._log_id))
 
-    async def send(
+    async def append(
+        self,
+        mark: RetryLogRecord,
+        record: Record | None = None,
+        *,
+        key: bytes | None = None,
+        value: bytes | None = None,
+    ) -> int:
+        """Append as `begin_append` does, and return the offset once all in-sync replicas have the record."""
+        stored = await self.begin_append(mark, record, key=key, value=value)
+        return await stored
+
+    async def begin_append(
         self,
         mark: RetryLogRecord,
         record: Record | None = None,
@@ -104,17 +122,13 @@ class RetryLog:
         key: bytes | None = None,
         value: bytes | None = None,
     ) -> Awaitable[int]:
-        """Begin to append under our claim.
-
-        Args:
-            record: Its key, value and headers are copied.
-        """
+        """Begin to append under our claim. The key, value and headers of `record` are copied."""
         self.length += 1
         headers = mark._replace(claim=self._claimed_at, how=mark.how or self._member).headers()
         new = NewRecord(key, value, headers)
         if record is not None:
             new = NewRecord(record.key, record.value, [*headers, *copy_headers(record)])
-        return await self._append(new)
+        return await self._send(new)
 
     async def record(self, at: int) -> Record:
         """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""
@@ -123,20 +137,22 @@ class RetryLog:
     async def next_redrive(self) -> tuple[bytes | None, Redrive]:
         """Wait for the next dead letters that a user redrives, and return them with their key. Raises FencedError."""
         while True:
-            while self._seen:
-                record = self._seen.popleft()
+            while self._fetched:
+                record = self._fetched.popleft()
                 mark = read(record.headers)
-                if mark is not None and mark.how != self._member:
+                if mark is not None:
+                    writer = mark.how  # Only in a claim and a redrive; see `RetryLogRecord`.
                     if mark.kind is RetryRecordType.CLAIM:
-                        raise FencedError(f"{self!r} was claimed by {mark.how}")
-                    if mark.kind is RetryRecordType.REDRIVE and mark.claim == self._claim_seen:
+                        if writer != self._member:
+                            raise FencedError(f"{self!r} was claimed by {writer}")
+                        self._tail_claim = record.offset
+                    is_users_redrive = mark.kind is RetryRecordType.REDRIVE and writer != self._member
+                    if is_users_redrive and mark.claim == self._tail_claim:
                         # The record counts as seen when the next one is asked for.
                         return record.key, read_redrive(record.value)
-                elif mark is not None and mark.kind is RetryRecordType.CLAIM:
-                    self._claim_seen = record.offset
                 self._seen_to = record.offset
                 self._progress.set()
-            self._seen.extend(await self._tail.read())
+            self._fetched.extend(await self._tail.read())
 
     async def until_seen(self, offset: int) -> None:
         """Wait until the task that waits for `next_redrive` has seen a record: it was then written before any other
