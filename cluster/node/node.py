@@ -18,7 +18,13 @@ from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.handlers.admin.service import BackupServices, GrpcAdmin, TransactionServices
+from ottla.cluster.listeners.grpc.handlers.admin.access import GrpcAccess
+from ottla.cluster.listeners.grpc.handlers.admin.backups import GrpcBackups
+from ottla.cluster.listeners.grpc.handlers.admin.configs import GrpcConfigs
+from ottla.cluster.listeners.grpc.handlers.admin.log_dirs import GrpcLogDirs
+from ottla.cluster.listeners.grpc.handlers.admin.quorum import GrpcQuorum
+from ottla.cluster.listeners.grpc.handlers.admin.topics import GrpcTopics
+from ottla.cluster.listeners.grpc.handlers.admin.transactions import GrpcTransactions
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
@@ -394,22 +400,6 @@ def grpc_services(
         broker.transactions.service,
         errors,
     )
-    admin = GrpcAdmin(
-        listener=listener,
-        node_id=broker.node_id,
-        admin=broker.admin,
-        quorum=broker.quorum,
-        delete_records=broker.forwarded_deletes,
-        quotas=ClientQuotaService(broker.admin),
-        log_dir=log_dir,
-        acls=broker.acls,
-        users=broker.users,
-        transactions=TransactionServices(
-            broker.transactions.admin, broker.transactions.open_transactions, broker.clock
-        ),
-        backups=BackupServices(broker.object_storage, broker.authorizer),
-        reached_share_limits=broker.shares.reached_limits,
-    )
     groups = GrpcGroups(
         listener,
         broker.groups,
@@ -442,7 +432,18 @@ def grpc_services(
         ),
         unsent,
     )
-    return GrpcServices(log_service, admin, groups, messaging)
+    return GrpcServices(
+        GrpcTopics(listener, broker.node_id, broker.admin, broker.quorum, broker.forwarded_deletes),
+        GrpcConfigs(broker.admin, ClientQuotaService(broker.admin)),
+        GrpcAccess(broker.acls, broker.users),
+        GrpcQuorum(broker.admin, broker.quorum),
+        GrpcLogDirs(broker.node_id, log_dir, broker.object_storage, broker.authorizer, broker.shares.reached_limits),
+        GrpcTransactions(broker.transactions.admin, broker.transactions.open_transactions, broker.clock),
+        GrpcBackups(broker.admin, broker.object_storage, broker.authorizer),
+        log_service,
+        groups,
+        messaging,
+    )
 
 
 def kafka_services(

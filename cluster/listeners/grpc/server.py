@@ -13,7 +13,13 @@ from ottla.cluster.grpc_server.burst_check import can_serve_bursts
 from ottla.cluster.grpc_server.burst_server import BurstServer, pending_options
 from ottla.cluster.grpc_server.grpc_proxy import UNRESPONSIVE_CLIENT_MS, GrpcProxy
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.handlers.admin.service import GrpcAdmin
+from ottla.cluster.listeners.grpc.handlers.admin.access import GrpcAccess
+from ottla.cluster.listeners.grpc.handlers.admin.backups import GrpcBackups
+from ottla.cluster.listeners.grpc.handlers.admin.configs import GrpcConfigs
+from ottla.cluster.listeners.grpc.handlers.admin.log_dirs import GrpcLogDirs
+from ottla.cluster.listeners.grpc.handlers.admin.quorum import GrpcQuorum
+from ottla.cluster.listeners.grpc.handlers.admin.topics import GrpcTopics
+from ottla.cluster.listeners.grpc.handlers.admin.transactions import GrpcTransactions
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
@@ -61,8 +67,14 @@ ServerFactory = Callable[..., grpc.aio.Server]
 class GrpcServices(NamedTuple):
     """The handlers of one listener."""
 
+    topics: GrpcTopics
+    configs: GrpcConfigs
+    access: GrpcAccess
+    quorum: GrpcQuorum
+    log_dirs: GrpcLogDirs
+    transactions: GrpcTransactions
+    backups: GrpcBackups
     log: GrpcLog
-    admin: GrpcAdmin
     groups: GrpcGroups
     messaging: GrpcMessaging
 

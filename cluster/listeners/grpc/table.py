@@ -1,6 +1,6 @@
 """One row for each method of ottla.v1, which `dispatcher.py` applies. A method without a row is not served.
 
-The method's name leads to the rest: its handler in `handlers/*/service.py`, and its rights in
+The method's name leads to the rest: its handler in `handlers/`, and its rights in
 `security/authorization/requirements.py`.
 """
 

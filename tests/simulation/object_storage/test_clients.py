@@ -18,7 +18,7 @@ from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.records import TopicPartition
 from ottla.cluster.console.events.record_texts import HIDDEN, RecordTexts
 from ottla.cluster.counters import NodeCounters
-from ottla.cluster.listeners.grpc.handlers.admin import service as grpc_admin
+from ottla.cluster.listeners.grpc.handlers.admin import backups as grpc_admin
 from ottla.cluster.messaging.log_access import lost_records
 from ottla.cluster.metrics.backup_names import backup_families
 from ottla.cluster.node.node_survey import NodeSurvey

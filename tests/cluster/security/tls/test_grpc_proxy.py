@@ -52,7 +52,7 @@ async def serving(new_server: ServerFactory, security: ListenerSecurity) -> Asyn
     listener = GrpcListener(ENDPOINT, new_server, security)
     admin: Any = _SaysCaller()
     nobody: Any = None
-    await listener.start(GrpcServices(nobody, admin, nobody, GrpcMessaging(*7 * [nobody])), open_dispatcher())
+    await listener.start(GrpcServices(admin, *8 * [nobody], GrpcMessaging(*7 * [nobody])), open_dispatcher())
     assert listener._proxy is not None
     try:
         async with asyncio.timeout(LIMIT_S):

@@ -1,1 +1,1 @@
-"""The handlers of AdminService. Start with `service.py`."""
+"""The handlers of AdminService, by subject. They translate between protobuf and the services, which have the logic."""

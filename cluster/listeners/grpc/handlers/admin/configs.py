@@ -1,9 +1,14 @@
-"""Translates the settings and client quotas of AdminService from and to protobuf."""
+"""AdminService's methods for settings and client quotas."""
 
+import asyncio
 from collections.abc import Mapping
 
-from ottla.cluster.grpc_server.errors import of_refusal
-from ottla.cluster.services.client_quotas import NameMatch, QuotaFilter
+from ottla.cluster.event_loop.yield_budget import map_in_pieces
+from ottla.cluster.grpc_server.errors import of_refusal, to_proto
+from ottla.cluster.listeners.grpc.calls import Call
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.client_quotas import ClientQuotaService, NameMatch, QuotaFilter
+from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.effective_config import EffectiveValue
 from ottla.kraft.metadata.errors import InvalidRequestError, Refusal
@@ -25,7 +30,73 @@ _MATCHES = {
 }
 
 
-def resource_kind(resource_type: "pb.ResourceType.ValueType") -> ResourceType:
+class GrpcConfigs:
+    """Describes and changes settings and quotas."""
+
+    def __init__(self, admin: AdminService, quotas: ClientQuotaService) -> None:
+        self._admin = admin
+        self._quotas = quotas
+
+    async def DescribeConfigs(self, request: pb.DescribeConfigsRequest, call: Call) -> pb.DescribeConfigsResponse:
+        """Describe the settings of resources with their sources."""
+        response = pb.DescribeConfigsResponse()
+        await self._admin.refresh_topics(
+            resource.name for resource in request.resources if resource.type == pb.RESOURCE_TYPE_TOPIC
+        )
+        for resource in request.resources:
+            response.resources.append(self._described(call, resource))
+            # Each resource takes a third of a millisecond, and a cluster may have thousands.
+            await asyncio.sleep(0)
+        return response
+
+    async def AlterConfigs(self, request: pb.AlterConfigsRequest, call: Call) -> pb.AlterConfigsResponse:
+        """Change settings, with a separate result for each resource."""
+        changes = await map_in_pieces(request.changes, _config_change)
+        change = requests.AlterConfigs(changes=tuple(changes), validate_only=request.validate_only)
+        reply = await self._admin.change(call.caller, change, call.time_remaining())
+        assert isinstance(reply, replies.ConfigsAltered), reply
+        outcomes = zip(request.changes, reply.changes, strict=True)
+        return pb.AlterConfigsResponse(resources=await map_in_pieces(outcomes, _altered_configs))
+
+    async def ListConfigResources(
+        self, request: pb.ListConfigResourcesRequest, _call: Call
+    ) -> pb.ListConfigResourcesResponse:
+        """List the configurable resources of the requested types."""
+        resources = [
+            pb.ConfigResource(type=kind, name=name)
+            for kind in dict.fromkeys(request.types)
+            for name in self._admin.config_resources(_resource_kind(kind))
+        ]
+        return pb.ListConfigResourcesResponse(resources=resources)
+
+    async def DescribeClientQuotas(
+        self, request: pb.DescribeClientQuotasRequest, _call: Call
+    ) -> pb.DescribeClientQuotasResponse:
+        """Describe the quotas that match a filter."""
+        components = await map_in_pieces(request.components, _quota_filter)
+        quotas = self._quotas.describe(components, strict=request.strict)
+        return pb.DescribeClientQuotasResponse(quotas=await map_in_pieces(quotas.items(), _quota_message))
+
+    async def AlterClientQuotas(self, request: pb.AlterClientQuotasRequest, call: Call) -> pb.AlterClientQuotasResponse:
+        """Change client quotas, with a separate result for each entity."""
+        outcomes = await self._quotas.alter(
+            call.caller,
+            await map_in_pieces(request.changes, _quota_alteration),
+            validate_only=request.validate_only,
+            time_left_s=call.time_remaining(),
+        )
+        changed = zip(request.changes, outcomes, strict=True)
+        return pb.AlterClientQuotasResponse(quotas=await map_in_pieces(changed, _altered_quota))
+
+    def _described(self, call: Call, resource: pb.ConfigResource) -> pb.DescribedConfigs:
+        try:
+            values = self._admin.configs(call.caller, _config_resource(resource))
+        except OttlaError as error:
+            return pb.DescribedConfigs(resource=resource, error=to_proto(error))
+        return pb.DescribedConfigs(resource=resource, entries=[_config_entry(value) for value in values])
+
+
+def _resource_kind(resource_type: "pb.ResourceType.ValueType") -> ResourceType:
     """Return the type of a resource. Raises InvalidRequestError."""
     kind = _RESOURCE_TYPES.get(resource_type)
     if kind is None:
@@ -34,25 +105,24 @@ def resource_kind(resource_type: "pb.ResourceType.ValueType") -> ResourceType:
     return kind
 
 
-def config_resource(message: pb.ConfigResource) -> ConfigResource:
+def _config_resource(message: pb.ConfigResource) -> ConfigResource:
     """Return the resource of a message. Raises InvalidRequestError."""
-    return ConfigResource(resource_kind(message.type), message.name)
+    return ConfigResource(_resource_kind(message.type), message.name)
 
 
-def config_change(message: pb.ConfigChange) -> requests.ConfigChange:
+def _config_change(message: pb.ConfigChange) -> requests.ConfigChange:
     """Return a change for the controller. Raises InvalidRequestError."""
     return requests.ConfigChange(
-        resource=config_resource(message.resource), set=dict(message.set), unset=tuple(message.unset)
+        resource=_config_resource(message.resource), set=dict(message.set), unset=tuple(message.unset)
     )
 
 
-def altered_configs(outcome: tuple[pb.ConfigChange, replies.AlteredConfig]) -> pb.AlteredConfigs:
-    """Return the result of one change."""
+def _altered_configs(outcome: tuple[pb.ConfigChange, replies.AlteredConfig]) -> pb.AlteredConfigs:
     change, altered = outcome
     return pb.AlteredConfigs(resource=change.resource, error=of_refusal(altered.refusal))
 
 
-def config_entry(setting: EffectiveValue) -> pb.ConfigEntry:
+def _config_entry(setting: EffectiveValue) -> pb.ConfigEntry:
     """Return the message of a setting, with its synonyms."""
     return pb.ConfigEntry(
         name=setting.key,
@@ -67,7 +137,7 @@ def config_entry(setting: EffectiveValue) -> pb.ConfigEntry:
     )
 
 
-def quota_filter(component: pb.ClientQuotaComponent) -> QuotaFilter:
+def _quota_filter(component: pb.ClientQuotaComponent) -> QuotaFilter:
     """Return one part of a filter. Raises InvalidRequestError."""
     match = _MATCHES.get(component.match)
     if match is None:
@@ -76,21 +146,18 @@ def quota_filter(component: pb.ClientQuotaComponent) -> QuotaFilter:
     return QuotaFilter(component.kind, match, component.name if component.HasField("name") else None)
 
 
-def quota_message(quota: tuple[QuotaEntity, Mapping[str, float]]) -> pb.ClientQuota:
-    """Return the message of an entity's quotas."""
+def _quota_message(quota: tuple[QuotaEntity, Mapping[str, float]]) -> pb.ClientQuota:
     parts, rates = quota
     entity = [pb.ClientQuotaPart(kind=part.kind, name=part.name) for part in parts]
     return pb.ClientQuota(entity=entity, rates=rates)
 
 
-def altered_quota(outcome: tuple[pb.ClientQuotaChange, Refusal | None]) -> pb.AlteredClientQuota:
-    """Return the result of one change."""
+def _altered_quota(outcome: tuple[pb.ClientQuotaChange, Refusal | None]) -> pb.AlteredClientQuota:
     change, refusal = outcome
     return pb.AlteredClientQuota(entity=change.entity, error=of_refusal(refusal))
 
 
-def quota_alteration(change: pb.ClientQuotaChange) -> requests.QuotaAlteration:
-    """Return a change for the controller."""
+def _quota_alteration(change: pb.ClientQuotaChange) -> requests.QuotaAlteration:
     return requests.QuotaAlteration(
         entity=tuple(
             QuotaPart(part.kind, part.name if part.HasField("name") else None)
