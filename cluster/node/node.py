@@ -6,40 +6,16 @@ import socket
 import time
 from typing import NamedTuple
 
-import msgspec
-
 from ottla.cluster.console.forwarded_calls import ForwardedLogins
 from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess
-from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.limits.address_quotas import AddressQuotas
 from ottla.cluster.limits.request_memory import RequestMemory
-from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.handlers.admin.access import GrpcAccess
-from ottla.cluster.listeners.grpc.handlers.admin.backups import GrpcBackups
-from ottla.cluster.listeners.grpc.handlers.admin.configs import GrpcConfigs
-from ottla.cluster.listeners.grpc.handlers.admin.log_dirs import GrpcLogDirs
-from ottla.cluster.listeners.grpc.handlers.admin.quorum import GrpcQuorum
-from ottla.cluster.listeners.grpc.handlers.admin.topics import GrpcTopics
-from ottla.cluster.listeners.grpc.handlers.admin.transactions import GrpcTransactions
-from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
-from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
-from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
-from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.handlers.log.produce import GrpcProduce
-from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
-from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
-from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
-from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
-from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
-from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices, ServerFactory, choose_server
+from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory, choose_server
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
@@ -50,29 +26,18 @@ from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.initial_topics import InitialTopics
 from ottla.cluster.node.lifecycle import Lifecycle
+from ottla.cluster.node.listener_services import grpc_services, kafka_services
 from ottla.cluster.node.node_access import NodeAccess
 from ottla.cluster.node.node_events import NodeEvents
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostMember, HostPlatform, Platform
+from ottla.cluster.node.startup_settings import complete_config, log_settings
 from ottla.cluster.peers.incarnation import VERSION
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.standby_channels import keep_standby_channels
-from ottla.cluster.services.client_quotas import ClientQuotaService
-from ottla.cluster.services.log_dirs import LogDirService
-from ottla.cluster.settings.cgroup_limits import memory_share, read_shares
-from ottla.cluster.settings.data_directory import NodeFiles
-from ottla.cluster.settings.endpoints import (
-    PEER,
-    Endpoint,
-    advertised,
-    control_port,
-    listeners,
-    open_to_network,
-    parse_voters,
-)
+from ottla.cluster.settings.cgroup_limits import read_shares
+from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, control_port, listeners, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.cluster.settings.replication_defaults import replication_defaults
-from ottla.cluster.settings.security_protocols import insecure_listeners
 from ottla.common.concurrency import run_uncancelled, run_until_first_ends
 from ottla.common.histogram import Durations
 from ottla.common.node_log import get_logger
@@ -125,7 +90,7 @@ class Node:
         """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
         log.info("starting", version=VERSION)
-        _log_settings(config)
+        log_settings(config)
         disk = self._platform.mount(config.log_dir)
         try:
             refuse_security_removal(disk, config, self.security.access_controls)
@@ -138,7 +103,7 @@ class Node:
             peer_listen = listeners(config)[PEER]
             endpoints = advertised(config, ports, socket.gethostname())
             self.security.check_advertised_hosts(endpoints)
-            self._config = _complete_config(config, endpoints)
+            self._config = complete_config(config, endpoints)
             network = NodeNetwork(
                 config.node_id,
                 peer_listen.address,
@@ -380,133 +345,3 @@ class Node:
 
     def _cluster_id(self) -> str:
         return self.broker.lineage if self.broker is not None else ""
-
-
-def grpc_services(
-    broker: Broker,
-    listener: str,
-    requests: RequestDurations,
-    log_dir: LogDirService,
-    memory: RequestMemory,
-    streams: StreamLimiter | None = None,
-) -> GrpcServices:
-    """Create the gRPC services of a broker for one listener."""
-    errors, unsent = PartitionErrors(broker.metadata, listener), SendBudget.of(broker.config.for_listener(listener))
-    log_service = GrpcLog(
-        GrpcProduce(broker.produce, broker.transactions.service, errors, broker.clock, requests, memory),
-        GrpcFetch(broker.fetch, errors, unsent, memory_share(broker.config)),
-        broker.offsets,
-        broker.producer_ids,
-        broker.transactions.service,
-        errors,
-    )
-    groups = GrpcGroups(
-        listener,
-        broker.groups,
-        broker.shares.groups,
-        broker.group_location,
-        broker.transactions.service,
-        broker.advertised_metadata,
-        broker.group_admin,
-        GrpcQueues(broker.survey, broker.messaging.queues, broker.authorizer),
-    )
-    publish = GrpcPublish(
-        broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease
-    )
-    messaging = GrpcMessaging(
-        publish,
-        GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests, broker.lease),
-        GrpcPublishConditional(publish, broker.messaging.conditional),
-        GrpcPull(
-            broker.messaging.pulls,
-            broker.admin,
-            broker.authorizer,
-            broker.environment.counters.traffic,
-            streams.waiting_pulls if streams else None,
-        ),
-        GrpcConsume(
-            broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic, unsent
-        ),
-        GrpcRead(
-            broker.messaging.reads, broker.admin, broker.authorizer, broker.quotas, broker.environment.counters.traffic
-        ),
-        unsent,
-    )
-    return GrpcServices(
-        GrpcTopics(listener, broker.node_id, broker.admin, broker.quorum, broker.forwarded_deletes),
-        GrpcConfigs(broker.admin, ClientQuotaService(broker.admin)),
-        GrpcAccess(broker.acls, broker.users),
-        GrpcQuorum(broker.admin, broker.quorum),
-        GrpcLogDirs(broker.node_id, log_dir, broker.object_storage, broker.authorizer, broker.shares.reached_limits),
-        GrpcTransactions(broker.transactions.admin, broker.transactions.open_transactions, broker.clock),
-        GrpcBackups(broker.admin, broker.object_storage, broker.authorizer),
-        log_service,
-        groups,
-        messaging,
-    )
-
-
-def kafka_services(
-    broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint], requests: RequestDurations
-) -> KafkaServices:
-    """Collect what the Kafka listeners of a broker need, given its advertised `endpoints`."""
-    return KafkaServices(
-        requests=requests,
-        lease=broker.lease,
-        produce=broker.produce,
-        fetch=broker.fetch,
-        offsets=broker.offsets,
-        delete_records=broker.delete_records,
-        admin=broker.admin,
-        quorum=broker.quorum,
-        producer_ids=broker.producer_ids,
-        groups=broker.groups,
-        group_location=broker.group_location,
-        metadata=broker.metadata,
-        partitions=broker.partitions,
-        leader_liveness=broker.leader_liveness,
-        recently_fenced=broker.recently_fenced,
-        clock=broker.clock,
-        rng=environment.rng,
-        config=broker.config,
-        advertised=endpoints,
-        log_dir=LogDirService(broker.config.log_dir, broker.replicas, environment.disk, broker.repairs, broker.scrub),
-        quotas=broker.quotas,
-        authorizer=broker.authorizer,
-        acls=broker.acls,
-        users=broker.users,
-        transactions=broker.transactions.service,
-        markers=broker.transactions.markers,
-        share_groups=broker.shares.groups,
-        share_fetch=broker.shares.fetch,
-    )
-
-
-def _log_settings(config: NodeConfig) -> None:
-    """Log how the given settings were translated, and those that have no effect."""
-    if config.translation:
-        for note in config.translation.notes:
-            log.info("Kafka's settings translated", change=note)
-        for risk in config.translation.risks:
-            log.warning(risk)
-        if NodeFiles().is_outside_volume(config.log_dir, anonymous_counts=False):
-            log.warning(
-                "the data directory is outside a named volume, so the data is lost when the container is removed",
-                hint=f"mount a volume at {config.log_dir}",
-            )
-    if config.ignored_keys:
-        log.info("ignoring Kafka settings that do not apply to Ottla", keys=",".join(config.ignored_keys))
-    for warning in config.warnings:
-        log.warning("setting ignored", reason=warning)
-
-
-def _complete_config(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:
-    """Complete the settings with what follows from the voters. Without any, the node itself is the only voter."""
-    if addresses := open_to_network(endpoints[name] for name in insecure_listeners(config)):
-        log.warning("reachable from the network without authentication or without encryption", addresses=addresses)
-    if not config.alone:
-        defaults = replication_defaults(len(parse_voters(config.controller_quorum_voters)), config.static)
-        return msgspec.structs.replace(config, formation_defaults=config.formation_defaults | defaults)
-    log.info("neither node.id nor controller.quorum.voters is set: starting a single-node cluster")
-    voter = f"{config.node_id}@{endpoints[PEER].address}"
-    return msgspec.structs.replace(config, controller_quorum_voters=voter)

@@ -8,7 +8,7 @@ from ottla.cluster.listeners.kafka.apis.table import dispatcher
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaServer
 from ottla.cluster.node.broker import Broker
-from ottla.cluster.node.node import kafka_services
+from ottla.cluster.node.listener_services import kafka_services
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.memory_shares import divide_memory
 

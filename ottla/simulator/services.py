@@ -14,7 +14,7 @@ from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
 from ottla.cluster.node.broker import Broker
-from ottla.cluster.node.node import grpc_services
+from ottla.cluster.node.listener_services import grpc_services
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.settings.endpoints import PEER
 from ottla.storage.disk import Disk

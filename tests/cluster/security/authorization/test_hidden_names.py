@@ -7,7 +7,7 @@ from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.table import dispatcher
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.node.node import kafka_services
+from ottla.cluster.node.listener_services import kafka_services
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import Operation
 from ottla.simulator.loop import simulate
