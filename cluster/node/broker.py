@@ -62,7 +62,7 @@ from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
 from ottla.cluster.security.authorization.standard_authorizer import StandardAuthorizer
 from ottla.cluster.services.acls import AclService
-from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.delete_records import DeleteRecordsForwarder, DeleteRecordsService
 from ottla.cluster.services.fetch import FetchService
@@ -70,6 +70,7 @@ from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.producer_ids import ProducerIdManager
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions

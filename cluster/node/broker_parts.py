@@ -14,13 +14,14 @@ from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.producer_ids import ProducerIdManager
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import MetadataCache

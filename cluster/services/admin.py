@@ -1,4 +1,4 @@
-"""Sends changes of the metadata to the active controller, and allocates producer ids."""
+"""Sends changes of the metadata to the active controller."""
 
 import asyncio
 import logging
@@ -6,11 +6,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
-from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
+from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
-from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
 from ottla.cluster.security.authorization.requirements import INTERNAL_CHANGE, STORE_CHANGE
@@ -29,15 +28,8 @@ from ottla.kraft.metadata.effective_config import broker_value, store_url, topic
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.records import CLUSTER
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
-from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
-from ottla.kraft.metadata.requests import (
-    AllocateProducerIds,
-    AlterConfigs,
-    ControllerRequest,
-    CreatePartitions,
-    CreateTopics,
-    DeleteTopics,
-)
+from ottla.kraft.metadata.replies import Reply
+from ottla.kraft.metadata.requests import AlterConfigs, ControllerRequest, CreatePartitions, CreateTopics, DeleteTopics
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.kraft.metadata_cache import Metadata
 
@@ -45,7 +37,6 @@ log = get_logger("topics")
 
 DEFAULT_TIMEOUT_S = 15.0
 MAX_TIMEOUT_S = 60.0
-BLOCK_RETRY_S = 0.1
 
 
 class AdminService(MetadataView):
@@ -82,12 +73,12 @@ class AdminService(MetadataView):
         Raises AuthorizationError for an internal topic, ThrottlingQuotaExceededError, and the errors of the controller.
         """
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + _max_wait_s(time_left_s)
+        deadline_s = loop.time() + max_wait_s(time_left_s)
         replies = []
         yield_budget = YieldBudget()
         if not is_broker(caller):
             self._authorize_internal_topics(caller, request)
-            await self.confirm_acls(_max_wait_s(time_left_s))
+            await self.confirm_acls(max_wait_s(time_left_s))
             if self._quotas is not None and not self._quotas.is_empty:
                 self._quotas.take_mutations(caller, self._mutations(request), may_refuse=quota_may_refuse)
         if isinstance(request, AlterConfigs):
@@ -163,53 +154,6 @@ class AdminService(MetadataView):
         return 0
 
 
-def _max_wait_s(time_left_s: float | None) -> float:
+def max_wait_s(time_left_s: float | None) -> float:
     """Stay below the caller's timeout, so that the caller still receives the reason for a failure."""
     return DEFAULT_TIMEOUT_S if time_left_s is None else min(0.9 * time_left_s, MAX_TIMEOUT_S)
-
-
-class ProducerIdManager:
-    """Allocates producer ids from blocks that the controller assigns to this broker.
-
-    One task requests the blocks. A commit may take longer than any caller waits, and its block serves the next ones.
-    """
-
-    def __init__(self, controller: ControllerClient, incarnation: Incarnation) -> None:
-        self._controller = controller
-        self._incarnation = incarnation
-        self._next = self._end = 0
-        self._needs_block = asyncio.Event()
-        self._has_block = asyncio.Event()
-        self._limited_log = RateLimitedLogger(log)
-
-    async def next(self, time_left_s: float | None) -> int:
-        """Return a producer id that is unique forever. Raises ControllerUnavailableError."""
-        wait_s = _max_wait_s(time_left_s)
-        try:
-            async with asyncio.timeout(wait_s):
-                while self._next >= self._end:
-                    self._has_block.clear()
-                    self._needs_block.set()
-                    await self._has_block.wait()
-        except TimeoutError:
-            reason = self._controller.why_unanswered
-            raise ControllerUnavailableError(f"no producer id was allocated within {wait_s:.3g} s: {reason}") from None
-        producer_id = self._next
-        self._next += 1
-        return producer_id
-
-    async def request_blocks(self) -> None:
-        """Request a block whenever a caller has found no id left, until cancelled."""
-        while await self._needs_block.wait():
-            own = self._incarnation
-            request = AllocateProducerIds(node_id=own.node_id, broker_epoch=own.broker_epoch)
-            try:
-                reply = await self._controller.call(request, MAX_TIMEOUT_S)
-            except OttlaError as error:
-                self._limited_log.write(logging.INFO, "no producer ids yet", reason=str(error))
-                await asyncio.sleep(BLOCK_RETRY_S)
-                continue
-            assert isinstance(reply, ProducerIdBlock), reply
-            self._next, self._end = reply.first_id, reply.first_id + reply.count
-            self._needs_block.clear()
-            self._has_block.set()

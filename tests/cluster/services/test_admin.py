@@ -9,7 +9,8 @@ import pytest
 
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.security.authorization.authorizer import AllowAll
-from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.producer_ids import ProducerIdManager
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.group_config import SESSION

@@ -6,7 +6,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import known_code
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import ProducerIdManager
+from ottla.cluster.services.producer_ids import ProducerIdManager
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.transactions.service import TransactionService
 from ottla.errors import ErrorCode, OttlaError

@@ -39,7 +39,7 @@ from ottla.cluster.listeners.kafka.request import KafkaApi, api
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.acls import AclService
-from ottla.cluster.services.admin import AdminService, ProducerIdManager
+from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.delete_records import DeleteRecordsService
@@ -48,6 +48,7 @@ from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.producer_ids import ProducerIdManager
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.settings.endpoints import Endpoint

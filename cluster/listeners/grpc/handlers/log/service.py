@@ -6,8 +6,8 @@ from ottla.cluster.listeners.grpc.handlers.log import stream_fetch as grpc_strea
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch, isolation_of
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.handlers.log.produce import GrpcProduce
-from ottla.cluster.services.admin import ProducerIdManager
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
+from ottla.cluster.services.producer_ids import ProducerIdManager
 from ottla.cluster.transactions.service import TransactionService
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import log_pb2 as pb
