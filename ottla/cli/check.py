@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.common.wording import counted
 
@@ -29,25 +29,25 @@ def check(
             help="Check instead whether this node and its host can be stopped safely. Nothing is stopped.",
         ),
     ] = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Check that every node is up, every replica is in sync and has no known damage, and a record can be written
     and read. Exit code 0 if so.
     """
     from ottla.client.cluster_check import check_cluster
 
-    wait_s = common.duration_s(wait)
+    wait_s = params.duration_s(wait)
     if safe_to_stop is not None:
         if nodes != 1:
             raise typer.BadParameter("it does not apply to --safe-to-stop: run a check for each", param_hint="--nodes")
-        obstacle = common.ask(_stop_obstacle(bootstrap, safe_to_stop, wait_s))
+        obstacle = runner.ask(_stop_obstacle(bootstrap, safe_to_stop, wait_s))
         verdict = f"must not stop yet: {obstacle}" if obstacle else "can stop"
-        common.report(json, {"ok": not obstacle, "obstacle": obstacle}, f"node {safe_to_stop} {verdict}")
+        reports.report(json, {"ok": not obstacle, "obstacle": obstacle}, f"node {safe_to_stop} {verdict}")
         raise typer.Exit(1 if obstacle else 0)
-    health = common.ask(check_cluster(bootstrap, wait_s, nodes))
+    health = runner.ask(check_cluster(bootstrap, wait_s, nodes))
     if json:
-        common.print_json({"ok": not health.problems, **health._asdict()})
+        reports.print_json({"ok": not health.problems, **health._asdict()})
     elif not health.problems:
         verdict = "healthy, but see the warning" if health.warnings else "healthy"
         echo(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.errors import OttlaError
 
@@ -31,7 +31,7 @@ Node = Annotated[int, typer.Argument(metavar="NODE")]
 
 
 @cluster_app.command(name="describe")
-def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def describe_cluster(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Show the cluster id, the controller, the brokers grouped by host, and whose defaults the cluster has."""
 
     async def work(admin: "Admin") -> Any:
@@ -39,7 +39,7 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
         configs = await _cluster_configs(admin)
         return cluster, configs, await _advice(admin, cluster, configs)
 
-    cluster, configs, advice = common.ask_admin(bootstrap, work)
+    cluster, configs, advice = runner.ask_admin(bootstrap, work)
     # A node of 0.5.0 does not know the key.
     defaults = configs.get("cluster.defaults", "kafka") if configs else None
     brokers = [
@@ -59,7 +59,7 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
         for broker in cluster.brokers
     ]
     if json:
-        common.print_json(
+        reports.print_json(
             {
                 "cluster_id": cluster.cluster_id,
                 "controller_id": cluster.controller_id,
@@ -94,7 +94,7 @@ def _print_cluster(cluster: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
     }
     if any(broker["host"] for broker in brokers):
         columns = {"HOST": "host"} | columns
-    common.print_table(
+    reports.print_table(
         list(columns),
         [
             ["-" if broker[key] == "" else broker[key] for key in columns.values()]
@@ -174,18 +174,18 @@ def _state(broker: Any) -> str:
 @cluster_app.command(name="raise-level")
 def raise_level(
     level: Annotated[int, typer.Argument(metavar="LEVEL")],
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Raise the metadata level once all nodes have been upgraded. This cannot be undone."""
-    reached = common.ask_admin(bootstrap, lambda admin: admin.update_metadata_level(level))
-    common.report(json, {"metadata_level": reached}, f"the metadata level is now {reached}")
+    reached = runner.ask_admin(bootstrap, lambda admin: admin.update_metadata_level(level))
+    reports.report(json, {"metadata_level": reached}, f"the metadata level is now {reached}")
 
 
 @quorum_app.command(name="describe")
-def describe_quorum(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def describe_quorum(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Show the leader, the term, and the progress of each member."""
-    quorum = common.ask_admin(bootstrap, lambda admin: admin.describe_quorum())
+    quorum = runner.ask_admin(bootstrap, lambda admin: admin.describe_quorum())
     members = [
         {
             "node_id": replica.node_id,
@@ -200,14 +200,14 @@ def describe_quorum(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json
     names = ("leader_id", "term", "commit_index", "applied_index", "log_start_index", "log_end_index", "snapshot_index")
     facts = {name: getattr(quorum, name) for name in names}
     if json:
-        common.print_json(facts | {"replicas": members})
+        reports.print_json(facts | {"replicas": members})
         return
     echo(
         f"leader {quorum.leader_id if quorum.leader_id >= 0 else 'none'}  term {quorum.term}  "
         f"committed {quorum.commit_index}  log {quorum.log_start_index} to {quorum.log_end_index}  "
         f"snapshot at {quorum.snapshot_index}"
     )
-    common.print_table(
+    reports.print_table(
         ["NODE", "ROLE", "MATCH INDEX", "LAG", "LAST CONTACT (MS)", "ADDRESS"],
         [[None if value == -1 else value for value in member.values()] for member in members],
     )
@@ -220,17 +220,17 @@ def _role(member: Any, leader_id: int) -> str:
 
 
 @quorum_app.command()
-def add(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def add(node: Node, bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Make a running node a voter. It must follow the metadata log (process.roles=broker)."""
-    common.ask_admin(bootstrap, lambda admin: admin.add_voter(node))
-    common.report(json, {"node_id": node, "voter": True}, f"node {node} is now a voter")
+    runner.ask_admin(bootstrap, lambda admin: admin.add_voter(node))
+    reports.report(json, {"node_id": node, "voter": True}, f"node {node} is now a voter")
 
 
 @quorum_app.command()
-def remove(node: Node, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def remove(node: Node, bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Remove a node from the quorum. It keeps its partition replicas."""
-    common.ask_admin(bootstrap, lambda admin: admin.remove_voter(node))
-    common.report(json, {"node_id": node, "voter": False}, f"node {node} is no longer in the quorum")
+    runner.ask_admin(bootstrap, lambda admin: admin.remove_voter(node))
+    reports.report(json, {"node_id": node, "voter": False}, f"node {node} is no longer in the quorum")
 
 
 @quorum_app.command()
@@ -238,9 +238,9 @@ def transfer(
     node: Annotated[
         int, typer.Argument(metavar="NODE", help="The new leader. Default: the voter with the most complete log.")
     ] = -1,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Transfer the quorum's leadership to another voter."""
-    leader = common.ask_admin(bootstrap, lambda admin: admin.transfer_quorum_leadership(node))
-    common.report(json, {"leader_id": leader}, f"node {leader} now leads the quorum")
+    leader = runner.ask_admin(bootstrap, lambda admin: admin.transfer_quorum_leadership(node))
+    reports.report(json, {"leader_id": leader}, f"node {leader} now leads the quorum")

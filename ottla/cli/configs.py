@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner
 
 Set = Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Set a value. Can be repeated.")]
 Unset = Annotated[
@@ -27,8 +27,8 @@ def broker_configs(
     ] = None,
     set_: Set = None,
     unset: Unset = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show all broker settings with their values and sources, or change some at runtime.
 
@@ -57,7 +57,7 @@ def show_or_change(
     """Print all settings of a resource, or change some. facts, whose: the resource, for JSON and for text output."""
     from ottla.client.admin import Admin
 
-    changes = common.parse_assignments("--set", set_)
+    changes = params.parse_assignments("--set", set_)
 
     async def work() -> Any:
         async with Admin(bootstrap) as admin:
@@ -66,11 +66,11 @@ def show_or_change(
                 return None
             return await admin.configs(resource)
 
-    entries = common.ask(work())
+    entries = runner.ask(work())
     if entries is not None:
         _print(entries, json=json)
         return
-    common.report(
+    reports.report(
         json,
         {**facts, "set": changes, "unset": list(unset)},
         *(f"set {key}={value} for {whose}" for key, value in changes.items()),
@@ -87,6 +87,6 @@ def _print(entries: Sequence[Any], *, json: bool) -> None:
         for entry in entries
     ]
     if json:
-        common.print_json([{"name": key, "value": value, "source": source} for key, value, source in rows])
+        reports.print_json([{"name": key, "value": value, "source": source} for key, value, source in rows])
     else:
-        common.print_table(["SETTING", "VALUE", "SOURCE"], rows)
+        reports.print_table(["SETTING", "VALUE", "SOURCE"], rows)

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner, waits
 from ottla.cli.completion import topic_names
 from ottla.cli.terminal import echo
 from ottla.common.wording import counted
@@ -19,8 +19,8 @@ def copy(
     partitions: Annotated[
         int | None, typer.Option(min=1, help="The number of partitions of the target. Default: as in the source.")
     ] = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Copy the committed records of a topic, each to the partition of its key. Stop the source's producers first.
 
@@ -32,10 +32,10 @@ def copy(
     echo(f"The offsets of groups, the ACLs and the masking rules of {source} are not copied.", err=True)
 
     async def work() -> "CopyResult":
-        with common.progress_bar(f"copying {source}", 1) as advance:
+        with waits.progress_bar(f"copying {source}", 1) as advance:
             return await TopicCopy(bootstrap, source, target, advance, say_why_it_waits).run(partitions)
 
-    result = common.run(work())
+    result = runner.run(work())
     settings = "" if result.is_created else ", which keeps its own settings"
     lines = [
         f"copied {counted(result.records, 'record')} to {counted(result.partitions, 'partition')} of {target}{settings}"
@@ -45,4 +45,4 @@ def copy(
             f"{counted(result.misplaced, 'record')} lay outside the partition of the key. The order of those keys is a "
             "guess by their timestamps."
         )
-    common.report(json, {"source": source, "target": target, **result._asdict()}, *lines)
+    reports.report(json, {"source": source, "target": target, **result._asdict()}, *lines)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import topic_names
 from ottla.cli.terminal import echo
 
@@ -32,8 +32,8 @@ def elect(
         ),
     ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Elect the preferred leaders now. With --unclean, elect leaders for partitions without an eligible replica.
 
@@ -43,13 +43,13 @@ def elect(
     """
     named = [_parse(text) for text in partition or []]
 
-    rows = common.run(common.with_admin(bootstrap, lambda admin: _elect(admin, named, unclean=unclean, yes=yes)))
+    rows = runner.run(runner.with_admin(bootstrap, lambda admin: _elect(admin, named, unclean=unclean, yes=yes)))
     if json:
-        common.print_json(rows)
+        reports.print_json(rows)
     elif not rows:
         echo("no partition needs an election")
     else:
-        common.print_table(
+        reports.print_table(
             ["PARTITION", "LEADER", "RESULT"],
             [(f"{row['topic']}-{row['partition']}", row["leader"], row["error"] or row["result"]) for row in rows],
         )
@@ -82,9 +82,9 @@ def _confirm(partitions: Sequence[tuple[str, int]]) -> None:
     names = ", ".join(f"{topic}-{number}" for topic, number in partitions)
     echo(f"Unclean election in {names}: records that only the dead replicas hold are permanently lost.", err=True)
     if not sys.stdin.isatty():
-        common.fail("an unclean election needs confirmation, and standard input is not a terminal; use --yes")
+        exits.fail("an unclean election needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
-        common.fail("nothing was changed")
+        exits.fail("nothing was changed")
 
 
 def _row(election: Any) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner, waits
 from ottla.cli.completion import Group, group_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.idle_groups import confirmed_groups
@@ -34,8 +34,8 @@ def list_(
         str, typer.Option("--type", metavar="TYPE[,TYPE]", help="Only groups of these types: classic, consumer, share.")
     ] = "",
     verbose: Annotated[bool, typer.Option(help="Also show type, state, protocol and waiting retries.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """List the names of all groups.
 
@@ -55,9 +55,9 @@ def list_(
                 for listed in groups
             ]
 
-    listings = common.ask(work())
+    listings = runner.ask(work())
     if json:
-        common.print_json(
+        reports.print_json(
             [
                 {
                     "group": listed.group_id,
@@ -70,7 +70,7 @@ def list_(
             ]
         )
     elif detailed:
-        common.print_table(
+        reports.print_table(
             ["GROUP", "TYPE", "STATE", "PROTOCOL", "RETRIES"],
             [
                 (
@@ -116,8 +116,8 @@ def describe(
             help="How many seconds to wait between two measurements of a lagging group. Use 0 to measure once."
         ),
     ] = 1.0,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show offsets, lag and members of groups, and why a group is not making progress.
 
@@ -154,9 +154,9 @@ def describe(
                 diagnoses.append((again, diagnose(again, facts)))
             return diagnoses
 
-    diagnoses = common.ask(work())
+    diagnoses = runner.ask(work())
     if json:
-        common.print_json([as_json(facts, why) for facts, why in diagnoses])
+        reports.print_json([as_json(facts, why) for facts, why in diagnoses])
         return
     part = "members" if members else "state" if state else "offsets"
     for facts, why in diagnoses:
@@ -177,8 +177,8 @@ def delete(
         ),
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="With --prefix or --idle-for: delete without asking.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Delete groups that have no members, along with their offsets and any retry logs without pending records.
 
@@ -195,7 +195,7 @@ def delete(
     elif group:
         raise typer.BadParameter("name the groups, or select them with --prefix and --idle-for, but not both")
     elif not (group := confirmed_groups(bootstrap, prefix, idle_for, yes=yes)):
-        common.report(json, [], "no group matches")
+        reports.report(json, [], "no group matches")
         return
     kept_topics: dict[str, dict[str, str]] = {}
 
@@ -203,7 +203,7 @@ def delete(
         results = []
         async with Admin(bootstrap) as admin:
             selected = await names(admin, group)
-            with common.progress_bar("deleting", len(selected)) as progress:
+            with waits.progress_bar("deleting", len(selected)) as progress:
                 for name in selected:
                     try:
                         kept_topics[name] = await admin.delete_group(name)
@@ -214,7 +214,7 @@ def delete(
                     progress(1)
         return results
 
-    common.report_each(common.ask(work()), "deleted", json=json, kept_topics=kept_topics)
+    reports.report_each(runner.ask(work()), "deleted", json=json, kept_topics=kept_topics)
 
 
 @app.command(name="delete-offsets")
@@ -224,8 +224,8 @@ def delete_offsets(
         list[str],
         typer.Option("--topic", metavar="TOPIC[:0,1]", help="The topic, or some of its partitions. Can be repeated."),
     ],
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Delete a group's offsets in topics that no member reads.
 
@@ -255,7 +255,7 @@ def delete_offsets(
                 for topic_partition, refusal in outcome.items()
             ]
 
-    common.report_each(common.ask(work()), "deleted", json=json)
+    reports.report_each(runner.ask(work()), "deleted", json=json)
 
 
 @app.command()
@@ -263,8 +263,8 @@ def configs(
     group: Group,
     set_: Set = None,
     unset: Unset = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show all settings of a group with their values and sources, or change some. The group need not exist yet.
 

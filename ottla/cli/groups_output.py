@@ -1,10 +1,14 @@
-"""Prints the output of `ottla groups describe`, with the columns of kafka-consumer-groups."""
+"""Prints the output of `ottla groups describe`, with the columns of kafka-consumer-groups.
+
+No row is folded or cut, because scripts parse them and member ids are long.
+"""
 
 from collections.abc import Sequence
 from typing import Any
 
 from msgspec.structs import asdict
 
+from ottla.cli.reports import print_table
 from ottla.cli.terminal import as_line, echo
 from ottla.client.group_description import GroupDescription, MemberDescription, PartitionDescription, QueueDescription
 from ottla.client.records import TopicPartition
@@ -31,7 +35,7 @@ def print_group(facts: GroupDescription, why: list[str], part: str, *, verbose: 
 
 def _state(facts: GroupDescription) -> None:
     more = ["EPOCH", "TARGET-EPOCH"] if facts.is_consumer else []
-    _columns(
+    print_table(
         ["GROUP", "TYPE", "COORDINATOR", "ASSIGNOR", "STATE", *more, "#MEMBERS", "LAG", "RETRIES"],
         [
             (
@@ -46,12 +50,13 @@ def _state(facts: GroupDescription) -> None:
                 _figure(facts.waiting_for_retry),
             )
         ],
+        "keep",
     )
 
 
 def _offsets(facts: GroupDescription, *, verbose: bool) -> None:
     more = ["LEADER-EPOCH", "START-OFFSET", "LEADER"] if verbose else []
-    _columns(
+    print_table(
         [
             "GROUP",
             "TOPIC",
@@ -81,6 +86,7 @@ def _offsets(facts: GroupDescription, *, verbose: bool) -> None:
             )
             for partition in facts.partitions
         ],
+        "keep",
     )
 
 
@@ -88,16 +94,17 @@ def _queue(queue: QueueDescription) -> None:
     figures = queue.figures
     counts = figures.ready, figures.in_progress, figures.retries, queue.dead_letters
     echo("")
-    _columns(
+    print_table(
         ["READY", "IN-PROGRESS", "WAITING-FOR-RETRY", "DEAD-LETTERS", "OLDEST-UNFINISHED"],
         [(*map(_figure, counts), _figure(figures.oldest_job_s, "{:.0f} s"))],
+        "keep",
     )
     echo("")
     if not queue.jobs:
         return
     is_part = (figures.in_progress or 0) > len(queue.jobs)
     echo(f"The {len(queue.jobs)} oldest jobs in progress:" if is_part else "Jobs in progress, oldest first:")
-    _columns(
+    print_table(
         ["TOPIC", "PARTITION", "OFFSET", "KEY", "DELIVERY", "USER", "HOST", "TIME-LEFT"],
         [
             (
@@ -112,6 +119,7 @@ def _queue(queue: QueueDescription) -> None:
             )
             for job in queue.jobs
         ],
+        "keep",
     )
     echo("")
 
@@ -122,7 +130,7 @@ def _figure(value: float | None, form: str = "{}") -> str:
 
 def _start_offsets(facts: GroupDescription, *, verbose: bool) -> None:
     more, member_counts = ["LOG-START-OFFSET", "LEADER"] if verbose else [], facts.member_counts
-    _columns(
+    print_table(
         ["GROUP", "TYPE", "TOPIC", "PARTITION", "START-OFFSET", "LOG-END-OFFSET", "LAG", *more, "#MEMBERS"],
         [
             (
@@ -137,13 +145,14 @@ def _start_offsets(facts: GroupDescription, *, verbose: bool) -> None:
             )
             for partition in facts.partitions
         ],
+        "keep",
     )
 
 
 def _members(facts: GroupDescription, *, verbose: bool) -> None:
     epoch = ["PROTOCOL", "EPOCH"] if facts.is_consumer else []
     more = ["ASSIGNMENT", *(["TARGET"] if facts.is_consumer else [])] if verbose else []
-    _columns(
+    print_table(
         ["GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", *epoch, "#PARTITIONS", *more],
         [
             (
@@ -158,6 +167,7 @@ def _members(facts: GroupDescription, *, verbose: bool) -> None:
             )
             for member in facts.members
         ],
+        "keep",
     )
 
 
@@ -179,15 +189,6 @@ def _reader(member: MemberDescription | None) -> tuple[str, str, str]:
     if member is None:
         return "-", "-", "-"
     return member.member_id, member.host, member.client_id
-
-
-def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    """Print columns without wrapping, because scripts parse them and member ids are long."""
-    lines = [list(heads), *(["-" if cell is None else as_line(str(cell)) for cell in row] for row in rows)]
-    widths = [max(len(line[column]) for line in lines) for column in range(len(heads))]
-    for line in lines:
-        cells = (cell.ljust(width) for cell, width in zip(line, widths, strict=True))
-        echo("  ".join(cells).rstrip())
 
 
 def _known(number: int) -> int | None:

@@ -4,7 +4,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, runner
 from ottla.cli.terminal import echo
 
 
@@ -17,13 +17,13 @@ def health(
             metavar="HOST:PORT",
             help="The gRPC address of a node. If you give several, the first that responds is checked.",
         ),
-    ] = common.DEFAULT_BOOTSTRAP,
+    ] = params.DEFAULT_BOOTSTRAP,
 ) -> None:
     """Exit with 0 if a node is in the cluster and serves clients.
 
     This is for scripts. The Docker image checks /readyz instead.
     """
-    status = common.run(_status(address))
+    status = runner.run(_status(address))
     echo(status)
     if status != "SERVING":
         raise typer.Exit(1)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, runner
 from ottla.cli.terminal import as_line, echo
 from ottla.common.wording import counted
 
@@ -35,8 +35,8 @@ def confirmed_groups(bootstrap: str, prefix: str | None, idle_for: str | None, *
     if idle_for is not None and idle_for[-1:].isdigit():
         raise typer.BadParameter(f"{idle_for!r} has no unit: write {idle_for}d for days", param_hint="--idle-for")
     now_ms = time.time_ns() // 1_000_000
-    idle_before_ms = None if idle_for is None else now_ms - int(common.duration_s(idle_for) * 1000)
-    groups = selected_groups(common.ask_admin(bootstrap, lambda admin: admin.groups()), prefix or "", idle_before_ms)
+    idle_before_ms = None if idle_for is None else now_ms - int(params.duration_s(idle_for) * 1000)
+    groups = selected_groups(runner.ask_admin(bootstrap, lambda admin: admin.groups()), prefix or "", idle_before_ms)
     if not groups:
         return []
     for group in groups:
@@ -45,7 +45,7 @@ def confirmed_groups(bootstrap: str, prefix: str | None, idle_for: str | None, *
         echo(as_line(f"{group.group_id}{use}"), err=True)
     echo("A deleted group has no offsets: if it returns, it reads everything again.", err=True)
     if not (yes or sys.stdin.isatty()):
-        common.fail(f"nothing was deleted: add --yes to delete {counted(len(groups), 'group')}")
+        exits.fail(f"nothing was deleted: add --yes to delete {counted(len(groups), 'group')}")
     if not (yes or typer.confirm(f"Delete {counted(len(groups), 'group')}?", err=True)):
-        common.fail("nothing was deleted")
+        exits.fail("nothing was deleted")
     return [group.group_id for group in groups]

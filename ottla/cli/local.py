@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common, topic_files
+from ottla.cli import exits, params, reports, runner, topic_files, waits
 from ottla.common.commands import command_line
 from ottla.common.platforms import require_node_support
 from ottla.common.wording import counted
@@ -54,11 +54,11 @@ def init(
     base_port: BasePort = None,
     set_: Settings = None,
     secure: Secure = False,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Create the files of a new cluster without starting it."""
     cluster = _init_cluster(directory, nodes, base_port, set_, secure)
-    common.report(
+    reports.report(
         json,
         _cluster_json(cluster),
         *(f"wrote {node.config}" for node in cluster.nodes),
@@ -83,7 +83,7 @@ def up(
             help="Create any missing topics, ACLs and quotas from this file, which has the format of `ottla apply`.",
         ),
     ] = None,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Start all nodes that are not running, and wait until they are ready. Creates the cluster if there is none."""
     from ottla.local.cluster import LocalCluster
@@ -91,26 +91,26 @@ def up(
 
     create_topics = topic_files.creator(topics) if topics else None
     if any(directory.glob("node*.toml")):
-        cluster = common.guarded(lambda: LocalCluster(directory))
+        cluster = exits.guarded(lambda: LocalCluster(directory))
         if nodes is not None or base_port is not None or set_:
-            common.fail(
+            exits.fail(
                 f"there is already a cluster in {directory}, and --nodes, --base-port and --set apply only to new "
                 "clusters. Edit its node*.toml, delete the directory, or use another with --dir"
             )
         if secure and not cluster.is_secure:
-            common.fail(
+            exits.fail(
                 f"the cluster in {directory} was created without --secure, which is only for new ones. Delete the "
                 f"directory, or use another with --dir"
             )
         if cluster.is_secure:
-            common.guarded(SecurityFiles(directory).hide_from_git)
+            exits.guarded(SecurityFiles(directory).hide_from_git)
     else:
         cluster = _init_cluster(directory, nodes, base_port, set_, secure)
-    with common.waiting(f"starting {counted(len(cluster.nodes), 'node')}"):
-        common.run(cluster.up(common.guarded(cluster.start_stopped)))
-        url = common.run(cluster.enable_backup()) if backup else ""
+    with waits.waiting(f"starting {counted(len(cluster.nodes), 'node')}"):
+        runner.run(cluster.up(exits.guarded(cluster.start_stopped)))
+        url = runner.run(cluster.enable_backup()) if backup else ""
         facts, lines = create_topics(cluster) if create_topics else ({}, [])
-    common.report(
+    reports.report(
         json,
         _cluster_json(cluster) | ({"backup": url} if backup else {}) | facts,
         f"{counted(len(cluster.nodes), 'node is', 'nodes are')} up; --bootstrap {cluster.bootstrap}\n"
@@ -123,79 +123,79 @@ def up(
 
 
 @app.command()
-def start(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
+def start(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Start one node and wait until it is ready."""
     from ottla.local.cluster import LocalCluster
 
-    cluster = common.guarded(lambda: LocalCluster(directory))
-    pid = common.guarded(lambda: cluster.start(node))
-    with common.waiting(f"starting node {node}"):
-        common.run(cluster.wait_serving([node]))
-    common.report(json, _state(node, pid, "running"), f"node {node} is up (process {pid})")
+    cluster = exits.guarded(lambda: LocalCluster(directory))
+    pid = exits.guarded(lambda: cluster.start(node))
+    with waits.waiting(f"starting node {node}"):
+        runner.run(cluster.wait_serving([node]))
+    reports.report(json, _state(node, pid, "running"), f"node {node} is up (process {pid})")
 
 
 @app.command()
-def kill(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
+def kill(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Kill a node with SIGKILL, to simulate a crash."""
     from ottla.local.cluster import LocalCluster
 
-    pid = common.guarded(lambda: LocalCluster(directory).kill(node))
-    common.report(json, _state(node, pid, "stopped"), f"node {node} killed (process {pid})")
+    pid = exits.guarded(lambda: LocalCluster(directory).kill(node))
+    reports.report(json, _state(node, pid, "stopped"), f"node {node} killed (process {pid})")
 
 
 @app.command()
-def pause(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
+def pause(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Pause a node with SIGSTOP: its connections stay open, but it does not respond."""
     from ottla.local.cluster import LocalCluster
 
-    pid = common.guarded(lambda: LocalCluster(directory).pause(node))
-    common.report(json, _state(node, pid, "paused"), f"node {node} paused (process {pid})")
+    pid = exits.guarded(lambda: LocalCluster(directory).pause(node))
+    reports.report(json, _state(node, pid, "paused"), f"node {node} paused (process {pid})")
 
 
 @app.command()
-def resume(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
+def resume(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Resume a paused node."""
     from ottla.local.cluster import LocalCluster
 
-    pid = common.guarded(lambda: LocalCluster(directory).resume(node))
-    common.report(json, _state(node, pid, "running"), f"node {node} resumed (process {pid})")
+    pid = exits.guarded(lambda: LocalCluster(directory).resume(node))
+    reports.report(json, _state(node, pid, "running"), f"node {node} resumed (process {pid})")
 
 
 @app.command()
-def stop(node: NodeId, directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
+def stop(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Stop a node gracefully with SIGTERM. It hands over leadership first, so clients barely notice."""
     from ottla.local.cluster import LocalCluster
 
-    with common.waiting(f"stopping node {node}"):
-        pid = common.guarded(lambda: LocalCluster(directory).stop(node))
-    common.report(json, _state(node, pid, "stopped"), f"node {node} stopped (process {pid})")
+    with waits.waiting(f"stopping node {node}"):
+        pid = exits.guarded(lambda: LocalCluster(directory).stop(node))
+    reports.report(json, _state(node, pid, "stopped"), f"node {node} stopped (process {pid})")
 
 
 @app.command()
-def status(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
+def status(directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Show the state of every node, and whether it is a leader or follower in the metadata quorum."""
     from ottla.local.cluster import LocalCluster
 
-    cluster = common.guarded(lambda: LocalCluster(directory))
-    rows = common.run(cluster.status())
+    cluster = exits.guarded(lambda: LocalCluster(directory))
+    rows = runner.run(cluster.status())
     if json:
-        common.print_json([row._asdict() for row in rows])
+        reports.print_json([row._asdict() for row in rows])
         return
-    common.print_table(
+    reports.print_table(
         ["NODE", "PID", "STATE", "ROLE", "GRPC", "KAFKA"],
         [(row.node_id, row.pid, row.state, row.role, row.grpc, row.kafka) for row in rows],
     )
 
 
 @app.command()
-def down(directory: Dir = DEFAULT_DIR, json: common.Json = False) -> None:
+def down(directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Stop all nodes. Their data is kept for the next `ottla local up`."""
     from ottla.local.cluster import LocalCluster
 
-    with common.waiting("stopping"):
-        stopped = common.guarded(lambda: LocalCluster(directory).down())
+    with waits.waiting("stopping"):
+        stopped = exits.guarded(lambda: LocalCluster(directory).down())
     named = ", ".join(f"node {node}" for node in stopped)
-    common.report(json, {"stopped": stopped}, f"stopped {named}" if stopped else "no node was running")
+    reports.report(json, {"stopped": stopped}, f"stopped {named}" if stopped else "no node was running")
 
 
 def _init_cluster(
@@ -203,8 +203,8 @@ def _init_cluster(
 ) -> "LocalCluster":
     from ottla.local.cluster import LocalCluster
 
-    settings = common.parse_assignments("--set", set_ or [])
-    return common.guarded(
+    settings = params.parse_assignments("--set", set_ or [])
+    return exits.guarded(
         lambda: LocalCluster.init(
             directory,
             nodes=3 if nodes is None else nodes,

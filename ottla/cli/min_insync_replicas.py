@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Any
 
-from ottla.cli import common
+from ottla.cli import runner
 from ottla.cli.terminal import echo
 from ottla.common.wording import counted
 
@@ -40,5 +40,5 @@ def warn_of_cap(bootstrap: str, topic: str, *, was_changed: bool = True) -> None
                 raise
             return ""
 
-    if note := common.ask_admin(bootstrap, ask_note):
+    if note := runner.ask_admin(bootstrap, ask_note):
         echo(note, err=True)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from ottla.cli import common
+from ottla.cli import waits
 from ottla.cli.lines import LINE_BYTES_MAX, lines
 from ottla.cli.terminal import echo
 from ottla.client.admin import Admin
@@ -182,5 +182,5 @@ def _progress(what: str, file: Path | None) -> Iterator[Callable[[int], None]]:
     if not sys.stderr.isatty() or (file is None and sys.stdin.isatty()):
         yield lambda _: None
         return
-    with common.progress_bar(what, file.stat().st_size if file is not None and file.is_file() else None) as advance:
+    with waits.progress_bar(what, file.stat().st_size if file is not None and file.is_file() else None) as advance:
         yield advance

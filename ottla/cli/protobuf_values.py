@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits
 from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ def chosen_values(proto: Path | None, name: str) -> "ProtobufValues | None":
         raise typer.BadParameter("give both --proto and --message, as in --proto shop.proto --message shop.Order")
     from ottla.payloads.protobuf_files import read_message_types
 
-    return ProtobufValues(common.guarded(lambda: read_message_types(proto).find_message(name)))
+    return ProtobufValues(exits.guarded(lambda: read_message_types(proto).find_message(name)))
 
 
 class ProtobufValues:

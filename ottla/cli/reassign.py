@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner, waits
 from ottla.cli.completion import topic_names
 from ottla.cli.terminal import echo
 
@@ -46,8 +46,8 @@ def reassign(
     wait: Annotated[
         bool, typer.Option("--wait", help="Wait until the moves are complete. They continue after Ctrl-C.")
     ] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Move partitions to other brokers. The new replicas catch up and join the ISR before the old ones are removed.
 
@@ -75,7 +75,7 @@ def reassign(
                 await wait_for_moves(admin, await _awaited(admin, rows, topic, planned=planned))
             return rows
 
-    rows = common.run(work()) if wait else common.ask(work())
+    rows = runner.run(work()) if wait else runner.ask(work())
     _show(rows, cancel=cancel, waited=wait, json=json)
     if any(row["error"] for row in rows):
         raise typer.Exit(1)
@@ -118,7 +118,7 @@ async def _awaited(
 
 def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json: bool) -> None:
     if json:
-        common.print_json(rows)
+        reports.print_json(rows)
         return
     for row in rows:
         name = f"{row['topic']}-{row['partition']}"
@@ -128,29 +128,29 @@ def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json
             echo(f"{name}: the move is cancelled")
         else:
             done = "is on" if waited else "moves to"
-            echo(f"{name} {done} {common.id_list(row['replicas'])}")
+            echo(f"{name} {done} {reports.id_list(row['replicas'])}")
     if not rows:
         echo("nothing to move")
     elif not cancel and not waited and not all(row["error"] for row in rows):
         echo("`ottla topics reassignments` shows the progress")
 
 
-def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def reassignments(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Show ongoing moves, and which new replicas have caught up."""
-    rows = common.ask_admin(bootstrap, ongoing_moves)
+    rows = runner.ask_admin(bootstrap, ongoing_moves)
     if json:
-        common.print_json(rows)
+        reports.print_json(rows)
     elif not rows:
         echo("no ongoing moves")
     else:
-        common.print_table(
+        reports.print_table(
             ["PARTITION", "REPLICAS", "ADDING", "REMOVING", "CAUGHT UP"],
             [
                 (
                     f"{row['topic']}-{row['partition']}",
-                    common.id_list(row["replicas"]),
-                    common.id_list(row["adding"]) or "-",
-                    common.id_list(row["removing"]) or "-",
+                    reports.id_list(row["replicas"]),
+                    reports.id_list(row["adding"]) or "-",
+                    reports.id_list(row["removing"]) or "-",
                     f"{len(row['caught_up'])} of {len(row['adding'])}",
                 )
                 for row in rows
@@ -179,7 +179,7 @@ async def wait_for_moves(admin: "Admin", waited_for: set[tuple[str, int]]) -> No
     """Wait, with a progress bar, until these partitions no longer move."""
     import asyncio
 
-    with common.progress_bar("moving", len(waited_for)) as progress:
+    with waits.progress_bar("moving", len(waited_for)) as progress:
         left = waited_for
         while left:
             moving = {(row["topic"], row["partition"]) for row in await ongoing_moves(admin)}

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner, waits
 from ottla.cli.reassign import Moves, ongoing_moves, start_moves, wait_for_moves
 from ottla.cli.terminal import echo
 
@@ -62,8 +62,8 @@ def rebalance(
             "throttles of all topics and nodes are removed.",
         ),
     ] = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Spread replicas and leaders evenly, for example after nodes were added, and separate replicas that share a host.
 
@@ -79,7 +79,7 @@ def rebalance(
     async def work(admin: "Admin") -> RebalanceReport:
         from ottla.client.maintenance.reassignment_plan import plan_rebalance
 
-        with common.waiting("planning"):
+        with waits.waiting("planning"):
             plan = await plan_rebalance(admin)
         report = _describe_plan(plan, dry_run=dry_run)
         if not json:
@@ -88,9 +88,9 @@ def rebalance(
             report.errors = await execute_rebalance(admin, plan.moves, throttle)
         return report
 
-    report = common.run(common.with_admin(bootstrap, work))
+    report = runner.run(runner.with_admin(bootstrap, work))
     if json:
-        common.print_json(report)
+        reports.print_json(report)
     else:
         echo("dry run: nothing was changed" if dry_run else "incomplete" if report.errors else "done")
         for message in report.warnings + report.errors:
@@ -161,9 +161,9 @@ def _show_plan(report: RebalanceReport) -> None:
         return
     if report.dry_run:
         for move in report.moves:
-            before, after = common.id_list(move.replicas_before), common.id_list(move.replicas)
+            before, after = reports.id_list(move.replicas_before), reports.id_list(move.replicas)
             echo(f"{move.topic}-{move.partition}: {before} -> {after}")
-    common.print_table(
+    reports.print_table(
         ["HOST", "NODE", "REPLICAS", "LEADERS"],
         [
             (

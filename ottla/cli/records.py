@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner
 from ottla.cli.completion import Topic
 from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
 from ottla.cli.terminal import echo
@@ -106,8 +106,8 @@ def produce(
     max_block: Annotated[float, typer.Option(help="How many seconds to wait for the topic's metadata.")] = 5.0,
     proto: Proto = None,
     message: MessageName = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Send records to a topic, from the arguments, a file or standard input (one record per line).
 
@@ -130,7 +130,7 @@ def produce(
         )
     if keep_partitions and not records:
         raise typer.BadParameter("it needs --records", param_hint="--keep-partitions")
-    headers = tuple((key, os.fsencode(value)) for key, value in common.parse_pairs("--header", header or []))
+    headers = tuple((key, os.fsencode(value)) for key, value in params.parse_pairs("--header", header or []))
     to_protobuf = protobuf.encode if (protobuf := chosen_values(proto, message)) else None
     plain = PlainLines(unescaped(key_separator), partition, headers, tombstones, to_protobuf)
     parse = RecordLines(topic, keep_partitions, to_protobuf).parse if records else plain.parse
@@ -142,10 +142,10 @@ def produce(
             await producer.partitions_for(topic)
             lines = LineProducer(producer, topic, parse, prints_offsets=json)
             if (records or protobuf) and file is not None and file.is_file():
-                await common.with_admin(bootstrap, partial(lines.check, file))
+                await runner.with_admin(bootstrap, partial(lines.check, file))
             return await lines.send(_arguments(values) if values else lines.read(file))
 
-    sent = common.run(work())
+    sent = runner.run(work())
     if not json:
         echo(f"sent {counted(sent, 'record')} to {topic}", err=True)
 
@@ -175,8 +175,8 @@ def consume(
     format_: Format = "%v\\n",
     proto: Proto = None,
     message: MessageName = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Print the records of a topic. By default, only new records are printed.
 
@@ -203,7 +203,7 @@ def consume(
     except re.error as error:
         raise typer.BadParameter(f"{grep!r}: {error}", param_hint="--grep") from None
     reading = Reading(topic, group, partition or (), start, record_filter, max_messages, exit_at_end, isolation_level)
-    common.run(reading.show_records(bootstrap, printer.show))
+    runner.run(reading.show_records(bootstrap, printer.show))
 
 
 def _start(offset: str, timestamp: str) -> Any:
@@ -226,8 +226,8 @@ def offsets(
     timestamp: Annotated[
         str, typer.Option("--timestamp", "-t", help=f"Also show the first offset at or after a time, {FORMATS}.")
     ] = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show the earliest and latest offset of each partition, and optionally the offset for a timestamp."""
     from ottla.client.admin import Admin
@@ -247,12 +247,12 @@ def offsets(
                 for number in numbers
             ]
 
-    rows = common.ask(work())
+    rows = runner.ask(work())
     if json:
-        common.print_json(rows)
+        reports.print_json(rows)
         return
     columns = list(rows[0]) if rows else ["partition"]
-    common.print_table([name.upper() for name in columns], [[row[name] for name in columns] for row in rows])
+    reports.print_table([name.upper() for name in columns], [[row[name] for name in columns] for row in rows])
 
 
 def _specs(spec: Any, when: int | None) -> Iterator[tuple[str, Any]]:

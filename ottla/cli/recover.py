@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports
 from ottla.cli.terminal import echo
 from ottla.common.platforms import require_node_support
 from ottla.common.wording import counted
@@ -33,7 +33,7 @@ def recover(
     ] = None,
     look: Annotated[bool, typer.Option("--look", help="Only show the last entry of this node's metadata log.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Make this stopped node the only voter, when a majority of the voters is permanently lost.
 
@@ -44,7 +44,7 @@ def recover(
     Examples: ottla quorum recover --config node1.toml; docker compose run --rm node1 quorum recover
     """
     require_node_support()
-    common.guarded(lambda: asyncio.run(_recover(config, set_ or [], look=look, yes=yes, json=json)))
+    exits.guarded(lambda: asyncio.run(_recover(config, set_ or [], look=look, yes=yes, json=json)))
 
 
 async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes: bool, json: bool) -> None:
@@ -64,7 +64,7 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
         try:
             survivor = recovery.read_metadata(store)
             if not survivor.entry:
-                common.fail(f"the metadata log in {folder} is empty: the cluster cannot be recovered from it")
+                exits.fail(f"the metadata log in {folder} is empty: the cluster cannot be recovered from it")
             _print_metadata(settings.node_id, survivor, json=json)
             echo(CHOICE, err=True)
             if look:
@@ -87,7 +87,7 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
 def _folder(log_dir: str) -> Path:
     folder = Path(log_dir)
     if not folder.is_dir():
-        common.fail(f"there is no data directory {folder}: use this node's --config, or set its log.dir")
+        exits.fail(f"there is no data directory {folder}: use this node's --config, or set its log.dir")
     return folder
 
 
@@ -101,7 +101,7 @@ def _print_metadata(node_id: int, survivor: "Survivor", *, json: bool) -> None:
         "voters": voters,
         "topics": len(survivor.image.topics_by_id),
     }
-    common.report(
+    reports.report(
         json,
         facts,
         f"node {node_id} of cluster {survivor.image.cluster_id}: its metadata log goes to entry {survivor.entry} of "
@@ -116,6 +116,6 @@ def _confirm(node_id: int) -> None:
         err=True,
     )
     if not sys.stdin.isatty():
-        common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
+        exits.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm(f"Continue with node {node_id} as the only voter?", err=True):
         raise typer.Exit(1)

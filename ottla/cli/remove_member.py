@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner
 from ottla.cli.completion import Group
 
 
@@ -16,8 +16,8 @@ def remove_member(
     instance: Annotated[
         list[str] | None, typer.Option("--instance", help="The group.instance.id of a static member. Can be repeated.")
     ] = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Remove members from a group. A member that is still running joins again.
 
@@ -35,6 +35,6 @@ def remove_member(
         async with Admin(bootstrap) as admin:
             await admin.remove_members(group, leaving)
 
-    common.ask(work())
+    runner.ask(work())
     gone = [*(member or ()), *(instance or ())]
-    common.report(json, {"group": group, "removed": gone}, f"removed {', '.join(gone)} from {group}")
+    reports.report(json, {"group": group, "removed": gone}, f"removed {', '.join(gone)} from {group}")

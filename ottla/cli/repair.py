@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner, waits
 from ottla.cli.terminal import echo
 from ottla.common.wording import counted
 
@@ -16,21 +16,21 @@ if TYPE_CHECKING:
 BAR_STEPS = 1000
 
 
-def scrub(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def scrub(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Read all logs of all nodes now, and repair damaged records from other replicas. Exit code 0 if all are intact.
 
     Each node also does this automatically, once a week (log.scrub.interval.ms). It reads at most
     log.scrub.max.bytes.per.second, which `ottla cluster configs` can change at runtime. The nodes continue if you
     interrupt this command.
     """
-    responses, survey = common.run(_scrub(bootstrap))
+    responses, survey = runner.run(_scrub(bootstrap))
     problems = survey.problems() + [
         f"node {node_id} could not read or compare {counted(response.skipped_logs, 'log')}: its log says why"
         for node_id, response in responses.items()
         if response.skipped_logs
     ]
     if json:
-        common.print_json({"ok": not problems, "nodes": sorted(responses), "problems": problems})
+        reports.print_json({"ok": not problems, "nodes": sorted(responses), "problems": problems})
     elif not problems:
         echo(f"the logs of {counted(len(responses), 'node')} were read, and are intact now")
     else:
@@ -45,7 +45,7 @@ async def _scrub(bootstrap: str) -> "tuple[dict[int, ScrubResponse], DamageSurve
     from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
 
     async with Admin(bootstrap) as admin:
-        with common.progress_bar("reading all logs", BAR_STEPS) as advance:
+        with waits.progress_bar("reading all logs", BAR_STEPS) as advance:
             shown = 0
 
             def show(read_bytes: int, total_bytes: int) -> None:
@@ -55,7 +55,7 @@ async def _scrub(bootstrap: str) -> "tuple[dict[int, ScrubResponse], DamageSurve
                 shown = steps
 
             responses = await scrub_cluster(admin, show)
-        with common.waiting("waiting for repairs"):
+        with waits.waiting("waiting for repairs"):
             survey = await find_damage(admin, REPAIR_WAIT_S)
         # A node that has come back meanwhile has not been scrubbed.
         unread = {broker.node_id for broker in (await admin.describe_cluster()).brokers} - responses.keys()
@@ -72,8 +72,8 @@ def accept_loss(
         typer.Option(metavar="FIRST-LAST", help="The damaged offsets, exactly as `ottla cluster check` prints them."),
     ],
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Accept the loss of damaged records that have no intact copy on any replica, so that consumers can skip them.
 
@@ -89,7 +89,7 @@ def accept_loss(
     if not yes and not typer.confirm(f"Give up the records at {named} for good?", err=True):
         raise typer.Exit(1)
 
-    with common.waiting("rewriting the segment"):
-        common.run(common.with_admin(bootstrap, lambda admin: admin.accept_loss(topic, partition, first, last)))
+    with waits.waiting("rewriting the segment"):
+        runner.run(runner.with_admin(bootstrap, lambda admin: admin.accept_loss(topic, partition, first, last)))
     facts = {"topic": topic, "partition": partition, "first_offset": first, "last_offset": last}
-    common.report(json, facts, f"gave up {named}: consumers skip them")
+    reports.report(json, facts, f"gave up {named}: consumers skip them")

@@ -6,7 +6,7 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.groups import AllGroups, Groups, names, now_ms, parse_topic_partitions, require_groups
 from ottla.cli.terminal import echo, write_data
 from ottla.cli.times import FORMATS, echo_time, time_ms
@@ -61,8 +61,8 @@ def reset_offsets(
     dry_run: DryRun = False,
     execute: Execute = False,
     export: Export = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Change the committed offsets of groups without active members.
 
@@ -78,7 +78,7 @@ def reset_offsets(
     to_time_ms = time_ms(to_datetime, "--to-datetime") if to_datetime else None
     if to_time_ms is not None:
         echo_time("--to-datetime", to_time_ms)
-    planned = common.ask(
+    planned = runner.ask(
         moves(
             bootstrap,
             RequestedReset.of(
@@ -99,7 +99,7 @@ def reset_offsets(
     )
     several = len({move.group_id for move in planned}) > 1
     _show(planned, exported(planned, with_group=several, for_spreadsheets=True), export, json)
-    if not execute and not export and not json and common.ask(_has_handlers(bootstrap, planned)):
+    if not execute and not export and not json and runner.ask(_has_handlers(bootstrap, planned)):
         echo(HANDLERS_NOTE, err=True)
     if not execute and not dry_run and not export and not json:
         echo("no offset was changed: add --execute to apply the plan", err=True)
@@ -169,7 +169,7 @@ def _read_plan(file: Path) -> str:
     try:
         return read_text(file, bytes_max=PLAN_BYTES_MAX)
     except TextFileError as error:
-        common.fail(str(error))
+        exits.fail(str(error))
 
 
 def _time_ago_ms(by_duration: str) -> int:
@@ -221,7 +221,7 @@ def _offsets_of(groups: list[str], text: str, *, are_named: bool) -> Mapping[str
 
 def _show(planned: list[Any], csv: str, export: bool, json: bool) -> None:
     if json:
-        common.print_json(
+        reports.print_json(
             [
                 {
                     "group": move.group_id,
@@ -237,7 +237,7 @@ def _show(planned: list[Any], csv: str, export: bool, json: bool) -> None:
     elif export:
         write_data(csv)
     else:
-        common.print_table(
+        reports.print_table(
             ["GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET"],
             [
                 (move.group_id, *move.topic_partition, move.before if move.before >= 0 else None, move.after)

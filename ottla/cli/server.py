@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits
 from ottla.common.platforms import require_node_support
 
 
@@ -43,7 +43,7 @@ def server(
     Example: ottla server --config node.toml --nodes auto
     """
     require_node_support()
-    common.guarded(lambda: _run(config, set_ or [], nodes))
+    exits.guarded(lambda: _run(config, set_ or [], nodes))
 
 
 def run_if_plain(arguments: list[str]) -> None:

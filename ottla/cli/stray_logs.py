@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.common.commands import command_line
 from ottla.common.wording import counted, human_size, named_nodes
@@ -23,7 +23,7 @@ TopicId = Annotated[str, typer.Option("--topic-id", help="The topic's id, if sev
 
 
 @app.command(name="list")
-def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def list_(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Show the stray logs of all nodes.
 
     A node sets records aside after `ottla quorum recover`, an unclean election, or a restore from an older copy: a
@@ -31,12 +31,12 @@ def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.J
     """
     survey = _survey(bootstrap)
     if json:
-        common.print_json([_facts(copy) for copy in survey.copies])
+        reports.print_json([_facts(copy) for copy in survey.copies])
         return
     if not survey.copies:
         echo("there are no stray logs", err=True)
         return
-    common.print_table(
+    reports.print_table(
         ["TOPIC", "PARTITION", "NODE", "KIND", "RECORDS", "SIZE", "PROBLEM"],
         [
             [
@@ -62,8 +62,8 @@ def restore(
         bool, typer.Option("--partial", help="Restore even if nodes that may have more records do not respond.")
     ] = False,
     topic_id: TopicId = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Publish the records of a topic's stray logs again, to their original partitions.
 
@@ -75,14 +75,14 @@ def restore(
 
     survey = _survey(bootstrap)
     if survey.silent and not partial:
-        common.fail(
+        exits.fail(
             f"{named_nodes(survey.silent, 'does', 'do')} not respond and may have more of {topic}: start all nodes, "
             "or add --partial"
         )
     copies = _of_topic(survey, topic, topic_id)
     target = into or topic
-    count = common.run(restore_stray_logs(bootstrap, copies, target, append=append))
-    common.report(
+    count = runner.run(restore_stray_logs(bootstrap, copies, target, append=append))
+    reports.report(
         json,
         {"topic": topic, "into": target, "records": count},
         f"restored {counted(count, 'record')} to {target}; `{command_line('ottla stray-logs delete {}', topic)}`"
@@ -95,8 +95,8 @@ def delete(
     topic: Topic,
     topic_id: TopicId = "",
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Permanently delete a topic's stray logs on all nodes. An existing topic with that name is not affected."""
     copies = _of_topic(_survey(bootstrap), topic, topic_id)
@@ -112,14 +112,14 @@ def delete(
             for copy in copies:
                 await admin.delete_stray_log(copy.node_id, copy.log.folder)
 
-    common.run(work())
-    common.report(json, [_facts(copy) for copy in copies], f"deleted {counted(len(copies), 'stray log')} of {topic}")
+    runner.run(work())
+    reports.report(json, [_facts(copy) for copy in copies], f"deleted {counted(len(copies), 'stray log')} of {topic}")
 
 
 def _survey(bootstrap: str) -> "StrayLogSurvey":
     from ottla.client.stray_logs import find_stray_logs
 
-    survey = common.ask_admin(bootstrap, find_stray_logs)
+    survey = runner.ask_admin(bootstrap, find_stray_logs)
     if survey.silent:
         echo(f"ottla: no response from {named_nodes(survey.silent)}: some stray logs may not be listed", err=True)
     return survey
@@ -128,10 +128,10 @@ def _survey(bootstrap: str) -> "StrayLogSurvey":
 def _of_topic(survey: "StrayLogSurvey", topic: str, topic_id: str) -> "Sequence[StrayLogCopy]":
     copies = [copy for copy in survey.copies if copy.log.topic == topic and topic_id in ("", copy.log.topic_id)]
     if not copies:
-        common.fail(f"there are no stray logs of {topic}; `ottla stray-logs list` shows all")
+        exits.fail(f"there are no stray logs of {topic}; `ottla stray-logs list` shows all")
     ids = sorted({copy.log.topic_id for copy in copies})
     if len(ids) > 1:
-        common.fail(f"{len(ids)} topics had the name {topic}: choose one with --topic-id, {' or '.join(ids)}")
+        exits.fail(f"{len(ids)} topics had the name {topic}: choose one with --topic-id, {' or '.join(ids)}")
     return copies
 
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.kafka.options import property_file
 from ottla.cli.security.acl_options import acl_facts
 from ottla.cli.terminal import as_line, echo
@@ -48,8 +48,8 @@ def apply(
         str, typer.Option(metavar="DURATION", help="How long to keep trying while the cluster is unavailable.")
     ] = "0s",
     bootstrap_server: Annotated[str, typer.Option(hidden=True)] = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Make the cluster's topics, ACLs and quotas match a file.
 
@@ -68,25 +68,25 @@ def apply(
         )
     if create_only and (yes or dry_run):
         raise typer.BadParameter("it cannot be combined with --yes or --dry-run", param_hint="--create-only")
-    wait_s = common.duration_s(wait)
-    content = common.guarded(lambda: applying.read_file(file))
+    wait_s = params.duration_s(wait)
+    content = exits.guarded(lambda: applying.read_file(file))
     content = content if replicas is None else content.with_max_replicas(replicas)
     select: Select = applying.creations if create_only else applying.everything
-    _, plan = common.run(_run(bootstrap, content, select, wait_s, validate_only=True))
+    _, plan = runner.run(_run(bootstrap, content, select, wait_s, validate_only=True))
     applied: Sequence[Difference] = []
     if create_only:
-        applied, plan = common.run(_run(bootstrap, content, select, wait_s, validate_only=False))
-        common.report(json, _outcome_facts(applied, plan), *_creation_lines(file, applied, plan))
+        applied, plan = runner.run(_run(bootstrap, content, select, wait_s, validate_only=False))
+        reports.report(json, _outcome_facts(applied, plan), *_creation_lines(file, applied, plan))
         return
     for line in _difference_lines(plan.differences):
         echo(line, err=json)
     if plan.differences and not dry_run:
         select = select if yes else _confirmed(plan)
-        applied, plan = common.run(_run(bootstrap, content, select, wait_s, validate_only=False))
+        applied, plan = runner.run(_run(bootstrap, content, select, wait_s, validate_only=False))
     lines = (
         _dry_run_lines(file, plan) if dry_run else [f"{counted(len(applied), 'change')}; the cluster matches {file}"]
     )
-    common.report(json, _outcome_facts(applied, plan), *lines)
+    reports.report(json, _outcome_facts(applied, plan), *lines)
     if plan.differences:
         raise typer.Exit(DIFFERS)
 
@@ -127,7 +127,7 @@ def _confirmed(shown: "Plan") -> "Select":
         echo(err=True)
         is_confirmed = False
     if not is_confirmed:
-        common.fail("nothing was changed: confirm with --yes, or create only what is missing with --create-only")
+        exits.fail("nothing was changed: confirm with --yes, or create only what is missing with --create-only")
 
     def select(plan: "Plan") -> Sequence["Difference"]:
         for difference in plan.differences:
@@ -162,11 +162,11 @@ def creator(path: Path) -> Callable[["LocalCluster"], tuple[dict[str, Any], list
     """Check a file now. Returns a function that creates what a running cluster lacks, and returns JSON and lines."""
     from ottla.topic_files.applying import create_missing, read_file
 
-    file = common.guarded(lambda: read_file(path))
+    file = exits.guarded(lambda: read_file(path))
 
     def create(cluster: "LocalCluster") -> tuple[dict[str, Any], list[str]]:
-        access = common.guarded(cluster.admin_access)
-        applied, plan = common.run(create_missing(access, file.with_max_replicas(len(cluster.nodes))))
+        access = exits.guarded(cluster.admin_access)
+        applied, plan = runner.run(create_missing(access, file.with_max_replicas(len(cluster.nodes))))
         return {"topics": _outcome_facts(applied, plan)}, list(_creation_lines(path, applied, plan))
 
     return create
@@ -208,7 +208,7 @@ def _difference_facts(difference: "Difference") -> dict[str, Any]:
 @contextmanager
 def _progress(what: str) -> Iterator[Callable[[int, int], None]]:
     """Show a progress bar for work in several phases, each of which reports how many of its steps are done."""
-    with common.progress_bar(what, 100) as advance:
+    with waits.progress_bar(what, 100) as advance:
         shown = 0
 
         def on_progress(done: int, total: int) -> None:
@@ -239,8 +239,8 @@ def export(
     command_config: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Kafka's .properties file with the TLS settings and the login.")
     ] = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Write the topics, ACLs and quotas of Ottla or Apache Kafka as a file for `ottla apply`.
 
@@ -265,16 +265,16 @@ def export(
         properties = properties or {}
     if output is not None:
         _confirm_overwrite(output)
-    cluster = common.run(_read_cluster(bootstrap, bootstrap_server, properties))
-    file, notes = common.guarded(lambda: exporting.export(cluster))
+    cluster = runner.run(_read_cluster(bootstrap, bootstrap_server, properties))
+    file, notes = exits.guarded(lambda: exporting.export(cluster))
     if json:
-        common.print_json({**formatting.to_tables(file), "notes": notes})
+        reports.print_json({**formatting.to_tables(file), "notes": notes})
         return
     text = formatting.to_toml(file, notes)
     if output is None:
         sys.stdout.write(text)
     else:
-        common.guarded(lambda: output.write_text(text, encoding="utf-8", newline="\n"))
+        exits.guarded(lambda: output.write_text(text, encoding="utf-8", newline="\n"))
         echo(
             f"wrote {output}: {counted(len(file.topics), 'topic')}, {counted(len(file.acls), 'ACL')}, "
             f"{counted(len(file.quotas), 'quota')}"
@@ -288,7 +288,7 @@ def _confirm_overwrite(file: Path) -> None:
     """Ask only at a terminal, because scripts export to the same file again and again."""
     must_ask = file.is_file() and sys.stdin.isatty() and sys.stderr.isatty()
     if must_ask and not typer.confirm(f"{file} already exists. Overwrite it?", err=True):
-        common.fail(f"{file} was not changed: choose another file with --output")
+        exits.fail(f"{file} was not changed: choose another file with --output")
 
 
 async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[str, str] | None) -> "ClusterSnapshot":
@@ -307,6 +307,6 @@ async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[s
                 with closing(KafkaClient(kafka_bootstrap)) as client:
                     return await kafka_snapshot.read_for_export(client, on_progress)
             except (AuthenticationError, NoBrokerError, TlsError) as error:
-                common.fail(f"{error}\nWith --bootstrap-server, TLS and the login are set in --command-config FILE.")
+                exits.fail(f"{error}\nWith --bootstrap-server, TLS and the login are set in --command-config FILE.")
         async with Admin(bootstrap) as admin:
             return await ottla_snapshot.read_for_export(admin, on_progress)

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from ottla.cli import common
+from ottla.cli import runner
 from ottla.cli.terminal import echo
 from ottla.common.wording import human_size, named_nodes
 
@@ -34,7 +34,7 @@ def topic_sizes(bootstrap: str, *, exclude_internal: bool) -> list[TopicSize]:
                 echo(f"ottla: no response from {named_nodes(silent)}: some sizes are unknown", err=True)
             return [_size(topic, logs.get(topic.name, []), silent) for topic in topics]
 
-    return common.ask(work())
+    return runner.ask(work())
 
 
 async def _logs(admin: Any) -> tuple[dict[str, list[Any]], list[int]]:

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common, min_insync_replicas
+from ottla.cli import exits, min_insync_replicas, params, reports, runner
 from ottla.cli.completion import Topic, topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import echo
@@ -48,8 +48,8 @@ def create(
         ),
     ] = "",
     if_not_exists: Annotated[bool, typer.Option(help="Succeed if the topic already exists.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Create a topic.
 
@@ -59,7 +59,7 @@ def create(
     from ottla.client.errors import BrokerError
     from ottla.errors import ErrorCode
 
-    configs = common.parse_assignments("--config", config or [])
+    configs = params.parse_assignments("--config", config or [])
     assignments = _assignments(replica_assignment)
     for hint, number in (("--partitions", partitions), ("--replication-factor", replication_factor)):
         if number < 1 and number != -1:
@@ -82,9 +82,9 @@ def create(
                     return None
                 raise
 
-    created = common.ask(work())
+    created = runner.ask(work())
     if json:
-        common.print_json({"topic": topic, "created": created is not None} | (_created(created) if created else {}))
+        reports.print_json({"topic": topic, "created": created is not None} | (_created(created) if created else {}))
     elif created is None:
         echo(f"{topic} already exists")
     else:
@@ -130,20 +130,20 @@ def list_(
             "--long", "-l", help="Also show partitions, replicas, records and bytes on disk. Queries every node."
         ),
     ] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """List the names of all topics."""
     if long:
         sizes = topic_sizes(bootstrap, exclude_internal=exclude_internal)
         if json:
-            common.print_json(sizes)
+            reports.print_json(sizes)
         else:
-            common.print_table(*table(sizes))
+            reports.print_table(*table(sizes))
         return
     names = [topic.name for topic in _topics(bootstrap, []) if not (exclude_internal and topic.internal)]
     if json:
-        common.print_json(names)
+        reports.print_json(names)
     else:
         for name in names:
             echo(name)
@@ -156,8 +156,8 @@ def describe(
     ] = None,
     under_replicated: Annotated[bool, typer.Option(help="Only partitions with out-of-sync replicas.")] = False,
     unavailable: Annotated[bool, typer.Option(help="Only partitions without a leader.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show leaders, replicas, in-sync replicas (ISR), eligible leader replicas (ELR) and settings.
 
@@ -181,9 +181,9 @@ def describe(
     if filtered:
         shown = [(described, partitions) for described, partitions in shown if partitions]
     uploaded = [described for described, _ in shown if described.uses_object_store]
-    storage = common.ask(partition_storage(bootstrap, uploaded)) if uploaded else {}
+    storage = runner.ask(partition_storage(bootstrap, uploaded)) if uploaded else {}
     if json:
-        common.print_json([_as_json(described, partitions, storage) for described, partitions in shown])
+        reports.print_json([_as_json(described, partitions, storage) for described, partitions in shown])
     else:
         _print_topics(shown, storage)
     if filtered and shown:
@@ -200,16 +200,16 @@ def _print_topics(shown: list[tuple[Any, list[Any]]], storage: StorageByPartitio
         )
         if note := min_insync_replicas.cap_note(topic):
             echo(note)
-        common.print_table(
+        reports.print_table(
             ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "ELR", *(("LOCAL", "REMOTE") if storage else ())],
             [
                 (
                     partition.partition,
                     partition.leader_id if partition.leader_id >= 0 else "none",
                     partition.leader_epoch,
-                    common.id_list(partition.replicas),
-                    common.id_list(partition.isr),
-                    common.id_list(partition.elr) or "-",
+                    reports.id_list(partition.replicas),
+                    reports.id_list(partition.isr),
+                    reports.id_list(partition.elr) or "-",
                     *(_sizes(storage.get((topic.name, partition.partition))) if storage else ()),
                 )
                 for partition in partitions
@@ -234,8 +234,8 @@ def alter(
         typer.Option("--delete-config", metavar="KEY", help="Reset a setting to the cluster's value. Can be repeated."),
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation in a terminal.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Add partitions to a topic, and change its settings. In a terminal, it asks before a compacted topic grows.
 
@@ -243,7 +243,7 @@ def alter(
     """
     from ottla.client.admin import Admin
 
-    configs = common.parse_assignments("--config", config or [])
+    configs = params.parse_assignments("--config", config or [])
     if partitions is None and not configs and not delete_config:
         raise typer.BadParameter("nothing to do: use --partitions, --config or --delete-config")
     if partitions is not None and not yes and sys.stdin.isatty():
@@ -256,8 +256,8 @@ def alter(
             if partitions is not None:
                 await admin.create_partitions(topic, partitions)
 
-    common.ask(work())
-    common.report(
+    runner.ask(work())
+    reports.report(
         json,
         {"topic": topic, "partitions": partitions, "set": configs, "unset": delete_config or []},
         f"altered {topic}" if partitions is None else f"altered {topic}. {KEYS_MOVE}",
@@ -280,7 +280,7 @@ def _confirm_growth(bootstrap: str, topic: str, partitions: int, new_policy: str
             settings = dict((await admin.topics([topic]))[0].configs)
         return settings.get("cleanup.policy", "")
 
-    if "compact" not in new_policy + common.ask_admin(bootstrap, policy_of):
+    if "compact" not in new_policy + runner.ask_admin(bootstrap, policy_of):
         return
     echo(
         f"{topic} is compacted. Producers will send many keys to another partition, while their old values stay where "
@@ -288,7 +288,7 @@ def _confirm_growth(bootstrap: str, topic: str, partitions: int, new_policy: str
         err=True,
     )
     if not typer.confirm(f"Give {topic} {counted(partitions, 'partition')}?", err=True):
-        common.fail(f"{topic} was not changed")
+        exits.fail(f"{topic} was not changed")
 
 
 @app.command()
@@ -296,8 +296,8 @@ def configs(
     topic: Topic,
     set_: Set = None,
     unset: Unset = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show all settings of a topic with their values and sources, or change some.
 
@@ -307,7 +307,7 @@ def configs(
 
     resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=topic)
     show_or_change(resource, {"topic": topic}, topic, set_ or (), unset or (), bootstrap, json=json)
-    if not (set_ or unset) or min_insync_replicas.KEY in common.parse_assignments("--set", set_ or ()):
+    if not (set_ or unset) or min_insync_replicas.KEY in params.parse_assignments("--set", set_ or ()):
         min_insync_replicas.warn_of_cap(bootstrap, topic, was_changed=bool(set_))
 
 
@@ -315,8 +315,8 @@ def configs(
 def delete(
     topic: Annotated[list[str], typer.Argument(metavar="TOPIC", autocompletion=topic_names)],
     if_exists: Annotated[bool, typer.Option(help="Succeed if the topic does not exist.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Permanently delete topics and all their records."""
     from ottla.client.admin import Admin
@@ -339,8 +339,8 @@ def delete(
                 outcome.append({"topic": name, "deleted": deleted, **failure})
         return outcome
 
-    facts = common.ask(work())
-    common.report(
+    facts = runner.ask(work())
+    reports.report(
         json,
         facts[0] if len(facts) == 1 else facts,
         *(
@@ -357,7 +357,7 @@ def delete(
 
 
 def _topics(bootstrap: str, names: list[str]) -> list[Any]:
-    return common.ask_admin(bootstrap, lambda admin: admin.topics(names))
+    return runner.ask_admin(bootstrap, lambda admin: admin.topics(names))
 
 
 def _matches_filters(partition: Any, under_replicated: bool, unavailable: bool) -> bool:

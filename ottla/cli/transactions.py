@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner
 from ottla.cli.terminal import as_line, echo
 
 if TYPE_CHECKING:
@@ -20,8 +20,8 @@ ID = typer.Argument(metavar="ID", help="The producer's transactional id.", show_
 @app.command(name="list")
 def list_(
     only_open: Annotated[bool, typer.Option("--open", help="Only ids with an open transaction.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show the transactional ids, the oldest open transaction first.
 
@@ -31,10 +31,10 @@ def list_(
 
     Example: ottla transactions list --open
     """
-    transactions = common.ask_admin(bootstrap, lambda admin: admin.transactions())
+    transactions = runner.ask_admin(bootstrap, lambda admin: admin.transactions())
     transactions = [transaction for transaction in transactions if transaction.age_ms >= 0 or not only_open]
     if json:
-        common.print_json(list(map(_facts, transactions)))
+        reports.print_json(list(map(_facts, transactions)))
     else:
         _print_table(transactions)
 
@@ -42,8 +42,8 @@ def list_(
 @app.command()
 def describe(
     transactional_id: Annotated[str, ID],
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show the state of a transactional id, and the partitions of its open transaction.
 
@@ -51,13 +51,13 @@ def describe(
 
     Example: ottla transactions describe payments-1
     """
-    transaction = common.ask_admin(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
+    transaction = runner.ask_admin(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
     if json:
         partitions = [
             {"topic": topic_partition.topic, "partition": topic_partition.partition}
             for topic_partition in transaction.partitions
         ]
-        common.print_json({**_facts(transaction), "partitions": partitions})
+        reports.print_json({**_facts(transaction), "partitions": partitions})
         return
     _print_table([transaction])
     if transaction.partitions:
@@ -70,21 +70,21 @@ def describe(
 
 
 @app.command()
-def find_hanging(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def find_hanging(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Show the transactions that are open in a partition although no coordinator knows them.
 
     They never time out, so read_committed consumers and compaction wait until you abort them. They are caused by a loss
     of records, such as an unclean election. The command checks all partitions that have a leader, and fails if a
     coordinator that it needs does not answer.
     """
-    hanging = common.ask_admin(bootstrap, lambda admin: admin.hanging_transactions())
+    hanging = runner.ask_admin(bootstrap, lambda admin: admin.hanging_transactions())
     fields = ("topic", "partition", "start_offset", "producer_id", "age_ms")
     rows = [[getattr(transaction, field) for field in fields] for transaction in hanging]
     if json:
-        common.print_json([dict(zip(fields, row, strict=True)) for row in rows])
+        reports.print_json([dict(zip(fields, row, strict=True)) for row in rows])
     elif rows:
         columns = ["TOPIC", "PARTITION", "START-OFFSET", "PRODUCER", "IDLE-FOR"]
-        common.print_table(columns, [[*row, _seconds(age_ms)] for *row, age_ms in rows])
+        reports.print_table(columns, [[*row, _seconds(age_ms)] for *row, age_ms in rows])
     else:
         echo("there are no hanging transactions", err=True)
 
@@ -100,8 +100,8 @@ def abort(
         int | None, typer.Option(min=0, max=2**63 - 1, help="The first offset of a hanging transaction.")
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Abort an open transaction, so that consumers skip its records and continue.
 
@@ -115,19 +115,19 @@ def abort(
     Example: ottla transactions abort --topic orders --partition 0 --start-offset 42
     """
     if transactional_id is not None and (topic, partition, start_offset) == (None, None, None):
-        transaction = common.ask_admin(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
+        transaction = runner.ask_admin(bootstrap, lambda admin: admin.describe_transaction(transactional_id))
         name = as_line(f"the transaction of {transactional_id}")
         _confirm(f"Abort {name}, and fence its producer?", yes=yes or transaction.state != "Ongoing")
-        common.ask_admin(bootstrap, lambda admin: admin.abort_transaction(transaction))
+        runner.ask_admin(bootstrap, lambda admin: admin.abort_transaction(transaction))
         facts = {"transactional_id": transactional_id, "producer_id": transaction.producer_id}
     elif transactional_id is None and topic is not None and partition is not None and start_offset is not None:
         name = f"the transaction at offset {start_offset} of {topic}-{partition}"
         _confirm(f"Abort {name}?", yes=yes)
-        common.ask_admin(bootstrap, lambda admin: admin.abort_hanging_transaction(topic, partition, start_offset))
+        runner.ask_admin(bootstrap, lambda admin: admin.abort_hanging_transaction(topic, partition, start_offset))
         facts = {"topic": topic, "partition": partition, "start_offset": start_offset}
     else:
         raise typer.BadParameter("give either an ID, or all of --topic, --partition and --start-offset")
-    common.report(json, facts, f"aborted {name}")
+    reports.report(json, facts, f"aborted {name}")
 
 
 def _confirm(question: str, *, yes: bool) -> None:
@@ -148,7 +148,7 @@ def _facts(transaction: "DescribedTransaction") -> dict[str, Any]:
 
 def _print_table(transactions: Sequence["DescribedTransaction"]) -> None:
     rows = (_facts(transaction).values() for transaction in transactions)
-    common.print_table(
+    reports.print_table(
         ["TRANSACTIONAL-ID", "STATE", "PRODUCER", "EPOCH", "OPEN-FOR", "TIMEOUT"],
         [[*row, _seconds(age_ms), _seconds(timeout_ms)] for *row, age_ms, timeout_ms in rows],
     )

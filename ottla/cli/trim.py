@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import Topic
 from ottla.cli.times import FORMATS, echo_time, time_ms
 from ottla.common.clock import real_time
@@ -26,8 +26,8 @@ def trim(
         list[int] | None, typer.Option("--partition", "-p", help="A partition to trim. Can be repeated. Default: all.")
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation in a terminal.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Permanently delete a topic's oldest records.
 
@@ -43,7 +43,7 @@ def trim(
         records = "all records" if offset == "latest" else f"the records before {limit}"
         place = ", ".join(f"{topic}-{number}" for number in partition) if partition else f"every partition of {topic}"
         if not typer.confirm(f"Permanently delete {records} in {place}?", err=True):
-            common.fail("nothing was deleted")
+            exits.fail("nothing was deleted")
 
     async def work() -> list[tuple[int, int]]:
         from ottla.client.admin import Admin
@@ -53,8 +53,8 @@ def trim(
         async with Admin(bootstrap) as admin:
             return await trim_topic(admin, topic, partition or [], before_offset=before_offset, before_ms=before_ms)
 
-    starts = common.ask(work())
-    common.report(
+    starts = runner.ask(work())
+    reports.report(
         json,
         [{"topic": topic, "partition": number, "log_start_offset": start} for number, start in starts],
         *(f"{topic}-{number} now begins at offset {start}" for number, start in starts),

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.common.wording import counted
 
@@ -19,8 +19,8 @@ POLL_S = 0.2
 
 def unregister(
     node: Annotated[int, typer.Argument(metavar="NODE")],
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Remove a node that is permanently lost. If it returns, it registers again.
 
@@ -33,8 +33,8 @@ def unregister(
         await admin.unregister_broker(node)
         return sum(node in partition.replicas for topic in await admin.topics() for partition in topic.partitions)
 
-    left = common.ask_admin(bootstrap, work)
-    common.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
+    left = runner.ask_admin(bootstrap, work)
+    reports.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
     if left and not json:
         echo(
             f"{counted(left, 'replica is', 'replicas are')} still assigned to it: `ottla topics reassign --move-off "

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.backup import output
 from ottla.cli.terminal import as_line, echo
 from ottla.cli.times import time_ms
@@ -48,18 +48,18 @@ ClusterId = Annotated[
 @app.command(name="status")
 def show_status(
     wait: Annotated[bool, typer.Option("--wait", help="Wait for a running restore to finish first.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show the last restore point, the progress of a running restore, and any problems.
 
     Exit code 0 only if the newest restore point is recent and complete, all its objects were read back after their
     upload and were not missing in a recent listing of the store, and no node reports a problem.
     """
-    status = common.ask_admin(bootstrap, lambda admin: admin.backup_status())
+    status = runner.ask_admin(bootstrap, lambda admin: admin.backup_status())
     if wait:
-        status = common.run(common.with_admin(bootstrap, lambda admin: output.follow_restore(admin, json=json)))
-    common.report(json, output.status_json(status), *_status_lines(status))
+        status = runner.run(runner.with_admin(bootstrap, lambda admin: output.follow_restore(admin, json=json)))
+    reports.report(json, output.status_json(status), *_status_lines(status))
     problems = list(status.problems)
     if status.stale:
         problems.append("the controller is not responding, so this status may be stale")
@@ -102,15 +102,15 @@ def list_(
     topic: Annotated[
         str, typer.Option(metavar="NAME", help="List the topics that had this name, each with its last restore point.")
     ] = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """List the restore points in an object store, oldest first. They share most of their records."""
-    reply = common.ask_admin(
+    reply = runner.ask_admin(
         bootstrap, lambda admin: admin.restore_points(url, cluster_id=cluster_id, at_ms=at_ms, topic=topic)
     )
     if json:
-        common.print_json([output.point_json(point) for point in reply.restore_points])
+        reports.print_json([output.point_json(point) for point in reply.restore_points])
     elif topic:
         output.print_topics(reply.restore_points)
     else:
@@ -125,7 +125,7 @@ def list_(
             )
             for point in reply.restore_points
         ]
-        common.print_lines(["TIME", "CLUSTER", "TOPICS", "PARTITIONS", "SIZE", "STATE"], rows)
+        reports.print_table(["TIME", "CLUSTER", "TOPICS", "PARTITIONS", "SIZE", "STATE"], rows, "cut")
     if reply.omitted:
         echo(
             f"ottla: {counted(reply.omitted, 'older restore point is', 'older restore points are')} not shown: use "
@@ -137,14 +137,14 @@ def list_(
 @app.command()
 def create(
     timeout: Annotated[str, typer.Option(metavar="DURATION", help="How long the uploads may take.")] = "1m",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Write a restore point now, for example before a risky change. Exit code 1 if it is partial or damaged."""
-    timeout_s = common.duration_s(timeout)
-    with common.waiting("uploading"):
-        point = common.run(common.with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
-    common.report(json, output.point_json(point), f"created {output.point_text(point)}")
+    timeout_s = params.duration_s(timeout)
+    with waits.waiting("uploading"):
+        point = runner.run(runner.with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
+    reports.report(json, output.point_json(point), f"created {output.point_text(point)}")
     if point.incomplete_partitions or point.damaged:
         _fail_for(["`ottla backup status` shows what is missing"])
 
@@ -153,17 +153,17 @@ def create(
 def accept_loss(
     topic: Annotated[str, typer.Option(metavar="NAME", help="Only consider the losses of this topic.")] = "",
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show records that are missing from both the object store and the disks, and accept their loss if you confirm.
 
     Consumers, restores and copies then skip their offsets. Check first that the store is mounted and complete: a loss
     clears automatically when the missing objects reappear, but accepting it cannot be undone.
     """
-    status = common.ask_admin(bootstrap, lambda admin: admin.backup_status())
+    status = runner.ask_admin(bootstrap, lambda admin: admin.backup_status())
     if status.loss_count and not status.losses:
-        common.fail("to see and accept losses, a client needs ALTER on the cluster")
+        exits.fail("to see and accept losses, a client needs ALTER on the cluster")
     losses = [loss for loss in status.losses if topic in ("", loss.topic)]
     for loss in losses:
         offsets = f"offsets {loss.first_offset} to {loss.last_offset}"
@@ -178,9 +178,9 @@ def accept_loss(
         for loss in losses:
             await admin.accept_remote_loss(loss)
 
-    common.run(common.with_admin(bootstrap, work))
+    runner.run(runner.with_admin(bootstrap, work))
     accepted = f"accepted {counted(len(losses), 'loss', 'losses')}"
-    common.report(
+    reports.report(
         json, [output.loss_json(loss) for loss in losses], accepted if losses else "there is no loss to accept"
     )
     if more := status.loss_count - len(status.losses):
@@ -192,8 +192,8 @@ def verify(
     url: Source = "",
     at_ms: At = None,
     cluster_id: ClusterId = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Have a node read back all records of the newest restore point and verify their checksums.
 
@@ -204,15 +204,15 @@ def verify(
         source_id = cluster_id or ("" if url else (await admin.describe_cluster()).cluster_id)
         points = (await admin.restore_points(url, cluster_id=source_id, at_ms=at_ms)).restore_points
         if not points:
-            common.fail("there is no such restore point: check the store, and any --from, --at and --cluster-id")
+            exits.fail("there is no such restore point: check the store, and any --from, --at and --cluster-id")
         if len(clusters := sorted({point.cluster_id for point in points})) > 1:
-            common.fail(f"several clusters have backups there: choose one with --cluster-id: {', '.join(clusters)}")
-        with common.progress_bar("verifying", points[-1].size_bytes) as advance:
+            exits.fail(f"several clusters have backups there: choose one with --cluster-id: {', '.join(clusters)}")
+        with waits.progress_bar("verifying", points[-1].size_bytes) as advance:
             return points[-1], await admin.verify_restore_point(points[-1].key, url, on_progress=advance)
 
-    point, problems = common.run(common.with_admin(bootstrap, work))
+    point, problems = runner.run(runner.with_admin(bootstrap, work))
     # What was just read counts more than what was known: objects may have come back.
     point.ClearField("damaged")
     facts = {"restore_point": output.point_json(point) | {"damaged": bool(problems)}, "problems": problems}
-    common.report(json, facts, f"{output.point_text(point)} is {'damaged' if problems else 'intact'}")
+    reports.report(json, facts, f"{output.point_text(point)} is {'damaged' if problems else 'intact'}")
     _fail_for(problems)

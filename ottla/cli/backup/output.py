@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from ottla.cli import common
+from ottla.cli import reports, waits
 from ottla.cli.terminal import as_line, echo
 from ottla.client.errors import NoBrokerError
 from ottla.common.wording import counted, human_size
@@ -65,7 +65,7 @@ def print_topics(points: Sequence[pb.RestorePoint]) -> None:
         (point.topic_id, exact_time(point.time_ms), human_size(point.size_bytes), point_state(point))
         for point in points
     ]
-    common.print_lines(["TOPIC ID", "LAST RESTORE POINT", "SIZE", "STATE"], rows)
+    reports.print_table(["TOPIC ID", "LAST RESTORE POINT", "SIZE", "STATE"], rows, "cut")
 
 
 def dependence_text(status: pb.DescribeBackupResponse) -> str:
@@ -81,12 +81,12 @@ async def follow_restore(admin: "Admin", *, json: bool) -> pb.DescribeBackupResp
     """Wait until all partitions serve, and then until the cluster's own store, if any, has a complete backup."""
     watch = _RestoreWatch(admin)
     status = await watch.next_status(0)
-    with common.progress_bar("downloading (continues after Ctrl-C)", status.download_bytes) as advance:
+    with waits.progress_bar("downloading (continues after Ctrl-C)", status.download_bytes) as advance:
         while status.downloading_partitions:
             left, status = status.download_bytes, await watch.next_status(POLL_S)
             advance(left - status.download_bytes)
     echo("The cluster serves all restored partitions.", err=json)
-    with common.progress_bar("copying (continues after Ctrl-C)", status.source_bytes) as advance:
+    with waits.progress_bar("copying (continues after Ctrl-C)", status.source_bytes) as advance:
         while status.enabled and (status.depends_on_source or not status.restore_point_ms):
             left, status = status.source_bytes, await watch.next_status(POLL_S)
             advance(left - status.source_bytes)

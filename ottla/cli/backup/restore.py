@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.backup import output
 from ottla.cli.backup.commands import At, ClusterId, Source
 from ottla.cli.terminal import as_line, echo
@@ -58,8 +58,8 @@ def restore(
     allow_insecure: AllowInsecure = False,
     dry_run: DryRun = False,
     no_wait: Annotated[bool, typer.Option("--no-wait", help="Return as soon as the topics exist.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Restore a backup into an empty cluster, or restore one topic into a running cluster.
 
@@ -78,7 +78,7 @@ def restore(
 
     async def work(admin: "Admin") -> None:
         try:
-            with common.waiting("reading the restore point"):
+            with waits.waiting("reading the restore point"):
                 reply = await admin.restore(
                     url,
                     cluster_id=cluster_id,
@@ -93,7 +93,7 @@ def restore(
                 )
         except BrokerError as error:
             if topic and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
-                common.fail(f"{error}. If an interrupted restore has created it, that continues: {PROGRESS_HINT}")
+                exits.fail(f"{error}. If an interrupted restore has created it, that continues: {PROGRESS_HINT}")
             raise
         point = reply.restore_point
         notes = [*reply.notes, *_consequences(output.exact_time(point.time_ms), is_topic=bool(topic))]
@@ -106,14 +106,14 @@ def restore(
             for note in notes:
                 echo(as_line(f"- {note}"))
         if dry_run or no_wait:
-            common.report(json, facts, "Nothing was changed." if dry_run else f"Still restoring: {PROGRESS_HINT}.")
+            reports.report(json, facts, "Nothing was changed." if dry_run else f"Still restoring: {PROGRESS_HINT}.")
             return
         status = await output.follow_restore(admin, json=json)
         is_own_backup = point.cluster_id == (await admin.describe_cluster()).cluster_id
         lines = [] if is_own_backup else [output.dependence_text(status)]
-        common.report(json, facts | {"status": output.status_json(status)}, *lines)
+        reports.report(json, facts | {"status": output.status_json(status)}, *lines)
 
-    common.run(common.with_admin(bootstrap, work))
+    runner.run(runner.with_admin(bootstrap, work))
 
 
 def _ask_for_topic(bootstrap: str, url: str, cluster_id: str, topic: str) -> str:
@@ -123,8 +123,8 @@ def _ask_for_topic(bootstrap: str, url: str, cluster_id: str, topic: str) -> str
         source_id = cluster_id or ("" if url else (await admin.describe_cluster()).cluster_id)
         return (await admin.restore_points(url, cluster_id=source_id, topic=topic)).restore_points
 
-    with common.waiting("reading the restore points"):
-        points = common.run(common.with_admin(bootstrap, work))
+    with waits.waiting("reading the restore points"):
+        points = runner.run(runner.with_admin(bootstrap, work))
     if len(points) < 2 or len({point.cluster_id for point in points}) > 1:
         return ""
     echo(f"Several topics had the name {topic}, the earliest first:")

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.records import Codec
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.common.platforms import require_node_support
@@ -50,8 +50,8 @@ def produce(
     compression: Annotated[Codec, typer.Option("--compression", "-z", help="How to compress batches.")] = Codec.NONE,
     linger_ms: Annotated[float, typer.Option(help="How long the producer waits to fill a batch.")] = 5,
     topic: TopicOption = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Measure how many records per second one producer can write with acks=all."""
     from ottla.cli.bench.throughput import produce
@@ -78,8 +78,8 @@ def consume(
     partitions: Partitions = 3,
     replication_factor: Replicas = 3,
     topic: TopicOption = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Measure how many records per second one consumer reads. Fills a new topic first."""
     from ottla.cli.bench.throughput import consume, produce
@@ -103,8 +103,8 @@ def latency(
     replication_factor: Replicas = 3,
     sdk: Annotated[bool, typer.Option("--sdk", help="Use the SDK's producer instead of unary calls.")] = False,
     topic: TopicOption = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Measure the time until all in-sync replicas have acknowledged a record, at a steady rate."""
     from ottla.cli.bench import latency
@@ -130,7 +130,7 @@ def failover(
     how: Annotated[LeaderFault, typer.Option(help="kill: SIGKILL, pause: SIGSTOP, stop: SIGTERM.")] = LeaderFault.KILL,
     rounds: Annotated[int, typer.Option(help="How many times the leader fails.")] = 20,
     rate: Rate = 200,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Stop a partition's leader repeatedly under a steady load. Shows the gap in acknowledgements, and whether records
     were lost, duplicated or reordered. Exit code 1 if any were.
@@ -139,7 +139,7 @@ def failover(
     from ottla.cli.bench.failover import failover
     from ottla.local.cluster import LocalCluster
 
-    cluster = common.guarded(lambda: LocalCluster(directory))
+    cluster = exits.guarded(lambda: LocalCluster(directory))
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         figures = await failover(cluster, name, how=how.value, rounds=rounds, rate=rate, progress=progress)
@@ -170,7 +170,7 @@ def _measure(
                     name, partitions=partitions, replication_factor=replication_factor, configs=RETENTION
                 )
             try:
-                with common.progress_bar("measuring", total) as progress:
+                with waits.progress_bar("measuring", total) as progress:
                     figures: Mapping[str, Any] = await work(name, progress)
                     return figures
             finally:
@@ -178,13 +178,13 @@ def _measure(
                     await admin.delete_topic(name)
 
     if sys.platform == "win32":
-        facts = common.run(measure())
+        facts = runner.run(measure())
     else:
         import uvloop
 
-        facts = common.run_with(uvloop.run, measure())
+        facts = exits.guarded(lambda: uvloop.run(measure()))
     if json:
-        common.print_json(dict(facts))
+        reports.print_json(dict(facts))
     else:
-        common.print_table(["FIGURE", "VALUE"], list(facts.items()))
+        reports.print_table(["FIGURE", "VALUE"], list(facts.items()))
     return facts

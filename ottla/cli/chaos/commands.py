@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports, waits
 from ottla.cli.terminal import echo, write_data
 from ottla.common.platforms import require_node_support
 from ottla.errors import OttlaError
@@ -47,7 +47,7 @@ NodeCount = Annotated[
 MaxDowntime = Annotated[
     float | None,
     typer.Option(
-        parser=common.duration_s,
+        parser=params.duration_s,
         metavar="DURATION",
         help="Fail if a client has to wait longer than this, for example 5s. Default: the scenario's value. For "
         "`failover`, that is 10s for producers and 30s for consumers with Ottla, and 60s and 180s with other "
@@ -122,7 +122,7 @@ def run(
     yes: Annotated[
         bool, typer.Option("--yes", help="Do not ask before injecting faults into a running cluster or a service.")
     ] = False,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Run a scenario on real processes.
 
@@ -140,7 +140,7 @@ def run(
         if find_spec("confluent_kafka") is None:
             raise ChaosError("the Kafka clients of a test need confluent-kafka: pip install 'ottla[chaos]'")
         chosen = _seeded(scenario, seed, minutes, nodes, max_downtime)
-        options = ClusterOptions(nodes, folder, compose, bootstrap, common.parse_assignments("--hook", hook or ()))
+        options = ClusterOptions(nodes, folder, compose, bootstrap, params.parse_assignments("--hook", hook or ()))
         with chosen_target(chosen, options, out) as (target, instances):
             if instances is not None or target.target_type != "new":
                 confirm_faults(chosen, target, instances, yes=yes)
@@ -153,14 +153,14 @@ def check(
         Path, typer.Argument(help="A history.jsonl written by `ottla chaos run` or by your own clients.")
     ],
     out: Annotated[Path | None, typer.Option(help=OUT_HELP)] = None,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Check a recorded history for anomalies. docs/reference/chaos.md describes its format."""
     from ottla.chaos.history import decode_history
     from ottla.cli.chaos.output import judge_and_report
 
     with _exit_codes():
-        with history.open("rb") as lines, common.waiting("reading the history"):
+        with history.open("rb") as lines, waits.waiting("reading the history"):
             decoded = decode_history(lines)
         raise typer.Exit(judge_and_report(decoded, out, json=json))
 
@@ -168,7 +168,7 @@ def check(
 @app.command()
 def scenarios(
     name: Annotated[str, typer.Argument(help="Print this scenario as TOML, as a starting point for your own.")] = "",
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """List the built-in scenarios and where each can run, or print one."""
     with _exit_codes():
@@ -179,13 +179,13 @@ def scenarios(
     with _exit_codes():
         listed = [load_scenario(listed_name) for listed_name in ([name] if name else BUILT_IN)]
     if json:
-        common.print_json([msgspec.to_builtins(scenario) | {"runs_on": target_types(scenario)} for scenario in listed])
+        reports.print_json([msgspec.to_builtins(scenario) | {"runs_on": target_types(scenario)} for scenario in listed])
     elif name:
         write_data(scenario_text(listed[0]))
     else:
         listed.sort(key=lambda scenario: -len(target_types(scenario)))
         rows = [(scenario.name, " ".join(target_types(scenario)), scenario.description) for scenario in listed]
-        common.print_table(("NAME", "RUNS ON", "DESCRIPTION"), rows)
+        reports.print_table(("NAME", "RUNS ON", "DESCRIPTION"), rows)
         echo(RUNS_ON)
 
 
@@ -201,7 +201,7 @@ def simulate(
         Path | None, typer.Option(help="A file that records finished seeds, so that an interrupted run can resume.")
     ] = None,
     shrink: Annotated[bool, typer.Option(help="Reduce a failing seed to the faults that matter.")] = True,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Run a chaos test on real broker and client code in virtual time. The same seed always gives the same run.
 

@@ -7,14 +7,14 @@ from ottla.chaos.checkers.services import ServiceOutcome
 from ottla.chaos.checkers.verdict import EXIT_CODES, Verdict, judge_history
 from ottla.chaos.history import History
 from ottla.chaos.report.files import PAGE, write_reports
-from ottla.cli import common
+from ottla.cli import reports, waits
 
 IDS_MAX = 10
 
 
 def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
     """Judge a history, write the reports to `out`, print the verdict, and return the exit code."""
-    with common.waiting("checking the history"):
+    with waits.waiting("checking the history"):
         verdict = judge_history(history)
         if out is not None:
             write_reports(out, history, verdict)
@@ -26,7 +26,7 @@ def judge_and_report(history: History, out: Path | None, *, json: bool) -> int:
     lines += [f"Warning: {warning}" for warning in verdict.warnings]
     if out is not None:
         lines.append(f"Report: {out / PAGE}")
-    common.report(json, verdict, *lines)
+    reports.report(json, verdict, *lines)
     return EXIT_CODES[verdict.result]
 
 

@@ -25,7 +25,7 @@ from ottla.chaos.report.files import HISTORY, PAGE, write_reports
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
-from ottla.cli import common
+from ottla.cli import reports, waits
 from ottla.cli.terminal import echo
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
@@ -61,7 +61,7 @@ def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None
     if len(missing) < count:
         echo(f"{counted(count - len(missing), 'finished seed was', 'finished seeds were')} read from {state}", err=True)
     key = _key(scenario) if state is not None else ""
-    with common.progress_bar(f"seeds {first} to {first + count - 1}", len(missing)) as advance:
+    with waits.progress_bar(f"seeds {first} to {first + count - 1}", len(missing)) as advance:
         for result in _run_all(missing, min(jobs, len(missing))):
             result.key, results[result.seed] = key, result
             if state is not None:
@@ -188,15 +188,15 @@ def report_seeds(
         _write_files(scenario, command, out)
         lines.append(f"Report of seed {worst.seed}: {out / PAGE}")
     if shrink and worst.anomaly:
-        with common.waiting(f"reducing seed {worst.seed} to the faults that matter"):
+        with waits.waiting(f"reducing seed {worst.seed} to the faults that matter"):
             test = regression_test(shrink_scenario(scenario, worst.anomaly))
         lines.append(f"\n{test}")
-    common.report(json, {"result": worst.result, "seeds": results, "test": test}, *lines)
+    reports.report(json, {"result": worst.result, "seeds": results, "test": test}, *lines)
     return EXIT_CODES[worst.result]
 
 
 def _write_files(scenario: ChaosScenario, command: str, out: Path) -> None:
-    with common.waiting(f"writing the report of seed {scenario.seed}"):
+    with waits.waiting(f"writing the report of seed {scenario.seed}"):
         verdict, history, trace, log = simulate_scenario(scenario)
         run = replace(history.run, environment={"command": command, "trace": trace} | describe_host())
         history = History([run, *(event for event in history.events if event is not history.run)])

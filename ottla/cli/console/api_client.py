@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from ottla.cli import common
+from ottla.cli import runner
 from ottla.client.admin import Admin
 from ottla.client.cluster_view import addresses_and_config
 from ottla.client.security.client_config import ClientConfig
@@ -45,7 +45,7 @@ class ConsoleApiClient:
         if urls:
             return cls([url.strip().rstrip("/") for url in urls.split(",")], config)
         scheme = "https" if config is not None and config.credentials().tls is not None else "http"
-        return cls([f"{scheme}://{address}" for address in common.ask(_http_addresses(bootstrap))], config)
+        return cls([f"{scheme}://{address}" for address in runner.ask(_http_addresses(bootstrap))], config)
 
     @property
     def url(self) -> str:

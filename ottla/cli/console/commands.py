@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports
 from ottla.cli.terminal import echo
 from ottla.common.wording import named_nodes
 
@@ -25,8 +25,8 @@ Urls = Annotated[
 def top(
     once: Annotated[bool, typer.Option("--once", help="Print the overview once and exit.")] = False,
     url: Urls = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show health, problems, throughput, latency and lag, refreshed every second (or once, with --json)."""
     from ottla.cli.console.api_client import ConsoleApiClient
@@ -46,8 +46,8 @@ def report(
         Path | None, typer.Option("--output", "-o", metavar="FILE", help="Default: ottla-report-TIME.tar.gz.")
     ] = None,
     url: Urls = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Write a support bundle: the state of the cluster, recent events, and each node's settings without secrets, its
     metrics and its last log lines. The bundle contains the names of topics, groups, users and hosts.
@@ -63,6 +63,6 @@ def report(
         for part, reason in bundle.missing.items():
             echo(f"ottla: {part} is missing: {reason}", err=True)
     facts = {"file": str(path), "nodes": bundle.nodes, "missing": bundle.missing}
-    common.report(
+    reports.report(
         json, facts, f"wrote {path} with the files of {named_nodes(bundle.nodes) if bundle.nodes else 'no node'}"
     )

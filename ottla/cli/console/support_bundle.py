@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from ottla.cli import common
+from ottla.cli import waits
 from ottla.cli.console.api_client import ConsoleApiClient, ConsoleRefusalError, ConsoleUnreachableError
 from ottla.cluster.console.history.messages import NodeSupportFiles
 from ottla.common.clock import real_time
@@ -40,7 +40,7 @@ class SupportBundle:
         brokers_json = self._client.get_json("/brokers", TIMEOUT_S)
         self._files["brokers.json"] = msgspec.json.format(brokers_json)
         cluster = msgspec.json.decode(brokers_json, type=_BundledBrokers)
-        with common.progress_bar("collecting", len(VIEWS) + len(cluster.brokers)) as advance:
+        with waits.progress_bar("collecting", len(VIEWS) + len(cluster.brokers)) as advance:
             for view in VIEWS:
                 name = f"{view.partition('?')[0]}.json"
                 if body := self._get_part(name, f"/{view}"):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.completion import Group, topic_names
 from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
 from ottla.cli.terminal import echo
@@ -60,8 +60,8 @@ def list_(
     exception: Exception_ = "",
     since: Since = "",
     all_: Annotated[bool, typer.Option("--all", help="Also show redriven and discarded ones.")] = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """List the open dead letters, oldest first, with their reasons.
 
@@ -76,9 +76,9 @@ def list_(
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
             return await dead_letters.find(**filters)
 
-    entries = common.ask(work())
+    entries = runner.ask(work())
     if json:
-        common.print_json([dead_letters_output.facts(entry) for entry in entries])
+        reports.print_json([dead_letters_output.facts(entry) for entry in entries])
     else:
         dead_letters_output.print_list(entries, with_status=all_)
 
@@ -89,8 +89,8 @@ def show(
     number: Number,
     proto: Proto = None,
     message: MessageName = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show a dead letter: its origin, the handler's exception, and the record."""
     import msgspec
@@ -103,12 +103,12 @@ def show(
             return await dead_letters.dead_letter(number)
 
     protobuf = chosen_values(proto, message)
-    entry, dead_letter = common.ask(work())
+    entry, dead_letter = runner.ask(work())
     decoded = msgspec.to_builtins(protobuf.as_fields(dead_letter.value, f"dead letter {number}")) if protobuf else {}
     if json:
         # A dead letter's own `message` is that of its exception.
         decoded.pop("message", None)
-        common.print_json(dead_letters_output.facts(entry, dead_letter) | decoded)
+        reports.print_json(dead_letters_output.facts(entry, dead_letter) | decoded)
     else:
         value = msgspec.json.encode(decoded["value"]) if "message" in decoded else dead_letter.value
         echo("\n".join(dead_letters_output.format_entry(entry, dead_letter, value)))
@@ -122,8 +122,8 @@ def edit(
     value_file: Annotated[
         Path | None, typer.Option("--value-file", help="A file that contains the new value.", exists=True)
     ] = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Change the value of a dead letter, for the next redrive. Opens $EDITOR unless an option gives the value.
 
@@ -145,8 +145,8 @@ def edit(
             await dead_letters.edit(number, new)
             return True
 
-    changed = common.run(work())
-    common.report(
+    changed = runner.run(work())
+    reports.report(
         json,
         {"number": number, "changed": changed},
         f"dead letter {number} was changed; `{command_line('ottla dead-letters redrive {} {}', group, number)}`"
@@ -168,8 +168,8 @@ def redrive(
         str, typer.Option("--every", metavar="10m", help="Repeat at this interval until stopped, without confirmation.")
     ] = "",
     yes: Yes = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Send dead letters to their handler once more.
 
@@ -181,13 +181,13 @@ def redrive(
     if every:
         if number or json:
             raise typer.BadParameter("--every cannot be combined with numbers or --json")
-        every_s = common.duration_s(every)
+        every_s = params.duration_s(every)
         if every_s < 1:
             raise typer.BadParameter(f"{every} is shorter than a second", param_hint="--every")
-        common.run(_redrive_periodically(group, bootstrap, filters, every_s))
+        runner.run(_redrive_periodically(group, bootstrap, filters, every_s))
         return
-    count = common.run(_decide(DeadLetterVerdict.REDRIVEN, group, bootstrap, number, filters, yes=yes))
-    common.report(json, {"redriven": count}, f"{counted(count, 'dead letter')} of group {group} redriven")
+    count = runner.run(_decide(DeadLetterVerdict.REDRIVEN, group, bootstrap, number, filters, yes=yes))
+    reports.report(json, {"redriven": count}, f"{counted(count, 'dead letter')} of group {group} redriven")
 
 
 @app.command()
@@ -199,16 +199,16 @@ def discard(
     exception: Exception_ = "",
     since: Since = "",
     yes: Yes = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Discard dead letters. Records that wait for them are then processed.
 
     Example: ottla dead-letters discard billing --topic orders --since 2026-11-23
     """
     filters = _filter_arguments(topic, key, exception, since)
-    count = common.run(_decide(DeadLetterVerdict.DISCARDED, group, bootstrap, number, filters, yes=yes))
-    common.report(json, {"discarded": count}, f"{counted(count, 'dead letter')} of group {group} discarded")
+    count = runner.run(_decide(DeadLetterVerdict.DISCARDED, group, bootstrap, number, filters, yes=yes))
+    reports.report(json, {"discarded": count}, f"{counted(count, 'dead letter')} of group {group} discarded")
 
 
 async def _decide(
@@ -230,7 +230,7 @@ async def _decide(
         entries = await _named(dead_letters, numbers) if numbers else await dead_letters.find(**filters)
         if len(entries) > 1 and not yes:
             _confirm(verdict, group, entries)
-        with common.progress_bar(verdict.value, len(entries)) as progress:
+        with waits.progress_bar(verdict.value, len(entries)) as progress:
             if verdict is DeadLetterVerdict.REDRIVEN:
                 return await dead_letters.redrive(entries, progress)
             return await dead_letters.discard(entries, progress)
@@ -249,9 +249,9 @@ def _confirm(verdict: DeadLetterVerdict, group: str, entries: "Sequence[DeadLett
     what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
     echo(f"{counted(len(entries), 'dead letter')} of group {group}, from {topics}, {what}.", err=True)
     if not sys.stdin.isatty():
-        common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
+        exits.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
-        common.fail("nothing was changed")
+        exits.fail("nothing was changed")
 
 
 async def _redrive_periodically(group: str, bootstrap: str, filters: Mapping[str, Any], every_s: float) -> None:

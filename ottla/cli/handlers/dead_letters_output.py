@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from ottla.cli import common
+from ottla.cli import reports
 from ottla.cli.terminal import as_line
 from ottla.client.json_records import plain
 from ottla.common.wording import counted
@@ -38,7 +38,7 @@ def print_list(entries: Sequence[DeadLetterEntry], *, with_status: bool) -> None
                 as_line(reason.message),
             ]
         )
-    common.print_lines(columns, rows)
+    reports.print_table(columns, rows, "cut")
 
 
 def format_entry(entry: DeadLetterEntry, dead_letter: DeadLetterRecord, shown_value: bytes | None) -> Iterator[str]:

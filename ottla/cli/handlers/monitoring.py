@@ -6,7 +6,7 @@ import sys
 import structlog
 
 from ottla.app.monitoring.metrics_text import metrics_text
-from ottla.cli import common
+from ottla.cli import exits
 from ottla.cli.handlers.worker_pool import ServedApp
 from ottla.cli.terminal import echo
 from ottla.cluster.listeners.http.hosts import AllowedHosts
@@ -70,7 +70,7 @@ class Monitoring:
         """Bind the address, host:port. Ends the command if that is impossible."""
         host, _, port = address.rpartition(":")
         if not port.isdigit() or int(port) > 65535:
-            common.fail(f"--http {address}: write host:port, for example 127.0.0.1:8081")
+            exits.fail(f"--http {address}: write host:port, for example 127.0.0.1:8081")
         # The listener's own log lines are for nodes.
         structlog.configure(
             wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR),
@@ -79,7 +79,7 @@ class Monitoring:
         try:
             self._listener = HttpListener(Endpoint("HTTP", host or "0.0.0.0", int(port)))
         except ListenerError as error:
-            common.fail(f"--http {address}: the port is in use, or the address is not this machine's ({error})")
+            exits.fail(f"--http {address}: the port is in use, or the address is not this machine's ({error})")
         self._site = HttpRouter(
             _AnyHost(),
             {"/livez": AppLivePage(served), "/readyz": AppReadyPage(served), "/metrics": AppMetricsPage(served)},

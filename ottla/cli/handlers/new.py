@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports
 
 PLACEHOLDER = "SERVICE"
 NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
@@ -18,7 +18,7 @@ def new(
     folder: Annotated[
         Path, typer.Argument(metavar="NAME", help="A new or empty directory. The service is named after it.")
     ],
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Create a small service: a handler, its tests, and a compose file with a cluster.
 
@@ -27,8 +27,8 @@ def new(
     name = folder.absolute().name
     if not NAME.fullmatch(name):
         raise typer.BadParameter(f"{name!r} is not a valid service name; use lower-case letters, digits, - and _")
-    written = common.guarded(lambda: _write(folder, name))
-    common.report(
+    written = exits.guarded(lambda: _write(folder, name))
+    reports.report(
         json,
         {"name": name, "files": [str(path) for path in written]},
         *(f"wrote {path}" for path in written),
@@ -38,7 +38,7 @@ def new(
 
 def _write(folder: Path, name: str) -> list[Path]:
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        common.fail(f"{folder} exists and is not empty; choose another name")
+        exits.fail(f"{folder} exists and is not empty; choose another name")
     folder.mkdir(parents=True, exist_ok=True)
     written = []
     for template in sorted(files(__package__).joinpath("template").iterdir(), key=lambda entry: entry.name):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import Group, topic_names
 from ottla.cli.terminal import echo
 from ottla.common.wording import counted
@@ -36,8 +36,8 @@ def list_(
     group: Group,
     topic: Topic = "",
     partition: Partition = -1,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """List the first waiting record of each key, with its last failure. Later records of the key wait for it.
 
@@ -50,9 +50,9 @@ def list_(
         async with pending_retries(group, bootstrap) as retries:
             return await _find(retries, None, topic, partition)
 
-    waiting, now_ms = common.ask(work()), time.time_ns() // 1_000_000
+    waiting, now_ms = runner.ask(work()), time.time_ns() // 1_000_000
     if json:
-        common.print_json([retries_output.facts(retry) for retry in waiting])
+        reports.print_json([retries_output.facts(retry) for retry in waiting])
     else:
         retries_output.print_list(group, waiting, now_ms)
 
@@ -63,8 +63,8 @@ def show(
     number: Number,
     topic: Topic = "",
     partition: Partition = -1,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Show a waiting record: its attempts, its last failure, and its content.
 
@@ -78,9 +78,9 @@ def show(
             (retry,) = await _find(retries, [number], topic, partition)
             return retry, await retries.record(retry)
 
-    (retry, record), now_ms = common.ask(work()), time.time_ns() // 1_000_000
+    (retry, record), now_ms = runner.ask(work()), time.time_ns() // 1_000_000
     if json:
-        common.print_json(retries_output.facts(retry, record))
+        reports.print_json(retries_output.facts(retry, record))
     else:
         echo("\n".join(retries_output.format_retry(retry, record, now_ms)))
 
@@ -91,8 +91,8 @@ def retry_now(
     number: Numbers = None,
     topic: Topic = "",
     partition: Partition = -1,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Retry records immediately instead of when they are due, even during an outage.
 
@@ -106,8 +106,8 @@ def retry_now(
             await retries.retry_now(selected)
             return len(selected)
 
-    count = common.run(work())
-    common.report(
+    count = runner.run(work())
+    reports.report(
         json, {"retried": count}, f"{counted(count, 'record')} of group {group} retried now, if an app is running"
     )
 
@@ -119,8 +119,8 @@ def give_up(
     topic: Topic = "",
     partition: Partition = -1,
     yes: Yes = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Turn waiting records into dead letters, without further attempts. Later records of their keys are then processed.
 
@@ -136,7 +136,7 @@ def give_up(
             await retries.give_up(selected)
             return len(selected), await retries.still_waiting(selected, GIVE_UP_WAIT_S)
 
-    count, waiting = common.run(work())
+    count, waiting = runner.run(work())
     done = count - len(waiting)
     lines = [f"{counted(done, 'record')} of group {group} given up: see `ottla dead-letters list`"]
     if waiting:
@@ -146,7 +146,7 @@ def give_up(
             f"carries it out when it reads {topics}. If no handler listens there any more, run one that raises "
             "DeadLetter"
         )
-    common.report(json, {"given_up": done, "requested": len(waiting)}, *lines)
+    reports.report(json, {"given_up": done, "requested": len(waiting)}, *lines)
 
 
 async def _find(
@@ -181,6 +181,6 @@ async def _find(
 def _confirm(group: str, count: int) -> None:
     echo(f"{counted(count, 'record')} of group {group} will be moved to the dead letters.", err=True)
     if not sys.stdin.isatty():
-        common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
+        exits.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
-        common.fail("nothing was changed")
+        exits.fail("nothing was changed")

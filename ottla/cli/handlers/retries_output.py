@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from ottla.cli import common
+from ottla.cli import reports
 from ottla.cli.handlers.dead_letters_output import as_time, key_text, shown
 from ottla.cli.terminal import as_line, echo
 from ottla.client.json_records import plain
@@ -16,7 +16,7 @@ from ottla.retries.core.key_scheduler import NEVER_MS
 
 def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None:
     """Print one line per key, and a summary."""
-    common.print_lines(
+    reports.print_table(
         ["NUMBER", "PARTITION", "KEY", "ATTEMPTS", "NEXT", "STATE", "BEHIND", "REASON"],
         [
             (
@@ -31,6 +31,7 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
             )
             for retry in retries
         ],
+        "cut",
     )
     if any(retry.state == OUTAGE for retry in retries):
         echo(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, runner
 from ottla.common.stop_signals import on_stop_signal
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def run(
             "--http", metavar="HOST:PORT", help="Serve /livez, /readyz and /metrics for all processes together."
         ),
     ] = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
 ) -> None:
     """Run an ottla.App until SIGTERM or Ctrl-C, then let running handlers finish.
 
@@ -51,7 +51,7 @@ def run(
     """
     # Apps without an address of their own read this variable, also in child processes.
     os.environ["OTTLA_BOOTSTRAP"] = bootstrap
-    raise typer.Exit(common.run(_serve_in_workers(app, workers, reload=reload, http=http)))
+    raise typer.Exit(runner.run(_serve_in_workers(app, workers, reload=reload, http=http)))
 
 
 async def _serve_in_workers(target: str, workers: int, *, reload: bool, http: str) -> "ExitCode":

@@ -5,7 +5,7 @@ import asyncio
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import runner
 from ottla.cli.kafka.options import client_config, tool_parser
 from ottla.cli.terminal import echo
 from ottla.client.errors import NoBrokerError
@@ -41,7 +41,7 @@ def kafka_broker_api_versions(context: typer.Context) -> None:
     """List the API versions that the brokers support."""
     parser = tool_parser("kafka-broker-api-versions", "List the API versions that the brokers support.")
     args = parser.parse_args(context.args)
-    common.run(_print_versions(args))
+    runner.run(_print_versions(args))
 
 
 async def _print_versions(args: argparse.Namespace) -> None:

@@ -5,8 +5,8 @@ from typing import Any
 
 import typer
 
-from ottla.cli.common import id_list
 from ottla.cli.kafka.options import perform, tool_parser
+from ottla.cli.reports import id_list
 from ottla.cli.terminal import echo
 
 

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, runner
 from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
 from ottla.client.security.client_settings import ClientConfigError, security_properties
 from ottla.common.properties import read_properties
@@ -134,8 +134,8 @@ def perform(args: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any, 
     async def configure_and_work() -> int:
         COMMAND_CONFIG.set(client_config(args))
         listeners = await wait_for_grpc_listeners(args.bootstrap_server, _api_timeout_s(args))
-        return await work(common.reachable_bootstrap(listeners))
+        return await work(params.reachable_bootstrap(listeners))
 
-    code = common.run(configure_and_work())
+    code = runner.run(configure_and_work())
     if code:
         raise typer.Exit(code)

@@ -9,9 +9,9 @@ from typing import Any
 
 import typer
 
-from ottla.cli.common import id_list
 from ottla.cli.kafka.options import IGNORED, json_file, one_of, perform, tool_parser
 from ottla.cli.kafka.partitions import named, partitions_file
+from ottla.cli.reports import id_list
 from ottla.cli.terminal import echo
 
 Partition = tuple[str, int]

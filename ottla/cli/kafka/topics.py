@@ -7,8 +7,8 @@ from uuid import UUID
 
 import typer
 
-from ottla.cli.common import id_list
 from ottla.cli.kafka.options import one_of, perform, properties, tool_parser
+from ottla.cli.reports import id_list
 from ottla.cli.terminal import echo
 from ottla.wire.primitives import uuid_text
 

@@ -10,7 +10,7 @@ import typer
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 import ottla
-from ottla.cli import common, kafka
+from ottla.cli import exits, kafka
 from ottla.cli.main.commands import COMMANDS
 from ottla.cli.main.help_layout import PlainGroup
 from ottla.cli.main.lazy_commands import LazyCommands
@@ -25,11 +25,11 @@ class _Program(PlainGroup):
 
     def make_context(self, *args: Any, **kwargs: Any) -> Any:
         """Parse the program's own options. --help and --version print here."""
-        return common.guarded(lambda: super(_Program, self).make_context(*args, **kwargs))
+        return exits.guarded(lambda: super(_Program, self).make_context(*args, **kwargs))
 
     def invoke(self, ctx: typer.Context) -> Any:  # type: ignore[override]
         """Run the command."""
-        return common.guarded(lambda: super(_Program, self).invoke(ctx))
+        return exits.guarded(lambda: super(_Program, self).invoke(ctx))
 
 
 app = typer.Typer(
@@ -78,4 +78,4 @@ def main() -> None:
     try:
         _run(sys.argv[1:])
     except Exception as error:  # noqa: BLE001 - the last resort
-        sys.exit(common.report_error(error))
+        sys.exit(exits.report_error(error))

@@ -5,7 +5,7 @@ from typing import Annotated, NamedTuple
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import reports
 from ottla.cli.terminal import echo
 from ottla.client.security import acl_roles
 from ottla.common.wording import counted
@@ -173,9 +173,9 @@ def print_acls(acls: Sequence[pb.Acl], *, json: bool, done: str = "") -> None:
     """Print ACLs as a table or as JSON. done: what has happened to them."""
     rows = sorted((acl_facts(acl) for acl in acls), key=lambda row: (row["principal"], row["resource"], row["name"]))
     if json:
-        common.print_json(rows)
+        reports.print_json(rows)
         return
     if done:
         echo(f"{done} {counted(len(rows), 'ACL')}")
     columns = [name.upper() for name in acl_facts(pb.Acl())]
-    common.print_lines(columns, [list(row.values()) for row in rows])
+    reports.print_table(columns, [list(row.values()) for row in rows], "cut")

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.security import acl_options as options
 from ottla.cli.security import readable_copies
 from ottla.cli.terminal import echo
@@ -33,8 +33,8 @@ def add(
     schedule: options.Schedules = None,
     prefixed: options.Prefixed = False,
     host: options.Hosts = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Allow or deny operations. Existing ACLs are kept.
 
@@ -46,14 +46,14 @@ def add(
     acls = options.RequestedAcls(*names, prefixed, producer, consumer, handler).to_acls()
     if reason := options.why_never_matching(acls):
         raise typer.BadParameter(reason)
-    common.ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
+    runner.ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
     options.print_acls(acls, json=json, done="added")
     for acl in filter(readable_copies.denies_reading, acls):
         _warn_of_copies(bootstrap, acl)
 
 
 def _warn_of_copies(bootstrap: str, denied: pb.Acl) -> None:
-    for line in common.ask_admin(bootstrap, lambda admin: readable_copies.warnings(admin, denied)):
+    for line in runner.ask_admin(bootstrap, lambda admin: readable_copies.warnings(admin, denied)):
         echo(line, err=True)
 
 
@@ -75,8 +75,8 @@ def remove(
     principal: Annotated[
         str, typer.Option("--principal", metavar="User:NAME", help="Remove all ACLs of this principal instead.")
     ] = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Remove the ACLs that `add` creates with the same options. Fails if none of them exists.
 
@@ -89,9 +89,9 @@ def remove(
     if principal and any(requested):
         raise typer.BadParameter("--principal removes all ACLs of a principal: use --allow or --deny to remove some")
     filters = [pb.Acl(principal=principal)] if principal else requested.to_acls()
-    removed = common.ask_admin(bootstrap, lambda admin: admin.delete_acls(filters))
+    removed = runner.ask_admin(bootstrap, lambda admin: admin.delete_acls(filters))
     if not removed:
-        common.fail("there is no such ACL: `ottla acls list` shows all")
+        exits.fail("there is no such ACL: `ottla acls list` shows all")
     options.print_acls(removed, json=json, done="removed")
 
 
@@ -104,8 +104,8 @@ def list_acls(
     group: options.Groups = None,
     transactional_id: options.TransactionalIds = None,
     cluster: options.Cluster = False,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """List all ACLs, or those that apply to some resources, including prefixes and wildcards."""
     filters = [
@@ -118,7 +118,7 @@ def list_acls(
             {acl.SerializeToString(): acl for acl_filter in filters for acl in await admin.acls(acl_filter)}.values()
         )
 
-    options.print_acls(common.ask_admin(bootstrap, work), json=json)
+    options.print_acls(runner.ask_admin(bootstrap, work), json=json)
 
 
 @app.command()
@@ -137,8 +137,8 @@ def explain(
             "--host", metavar="ADDRESS", help="The client's IP address. Default: an address that appears in no ACL."
         ),
     ] = "",
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Explain which ACL or setting allows or denies an operation, and what is missing. Exit code 1 if it is denied.
 
@@ -158,7 +158,7 @@ def explain(
         )
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--operation") from None
-    response = common.ask_admin(
+    response = runner.ask_admin(
         bootstrap, lambda admin: admin.explain_access(principal, operation, *resources[0], host=host)
     )
     _print_explanation(requested, response, json=json)
@@ -196,7 +196,7 @@ def _print_explanation(requested: pb.Acl, response: pb.ExplainAccessResponse, *,
         ]
     if remedy:
         lines += ["this removes the denial:" if has_acl else "this allows it:", f"  {remedy}"]
-    common.report(json, facts, *lines)
+    reports.report(json, facts, *lines)
 
 
 def _as_options(acl: pb.Acl) -> str:

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import exits, params, reports
 from ottla.common.node_ids import NODES_PER_HOST_MAX
 
 app = typer.Typer(no_args_is_help=True, help="Create, renew and show TLS certificates. You do not need your own CA.")
@@ -43,7 +43,7 @@ def create(
     ] = None,
     cluster: Annotated[str, typer.Option(help="The cluster's name in peer certificates. Default: ottla.")] = "",
     days: Days = 365,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Create a CA for clients, a CA for peers, and certificates. Existing files are kept, so that the same command adds
     nodes and clients later.
@@ -66,7 +66,7 @@ def create(
         lines.append(f"node {node_ids[0]} needs these settings, and listener.security.protocol.map:")
         lines += [f"  \"{key}\" = '{value}'" for key, value in certificates.node_settings(node_ids[0]).items()]
     settings = {str(node_id): certificates.node_settings(node_id) for node_id in node_ids}
-    common.report(json, {"written": list(map(str, certificates.written)), "settings": settings}, *lines)
+    reports.report(json, {"written": list(map(str, certificates.written)), "settings": settings}, *lines)
 
 
 @app.command()
@@ -76,7 +76,7 @@ def renew(
         bool, typer.Option("--ca", help="Also extend both CAs, even if they would outlast the new certificates.")
     ] = False,
     days: Days = 365,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Replace all keys and certificates of nodes and clients, including expired ones. Running nodes and clients use
     changed files within seconds.
@@ -88,7 +88,7 @@ def renew(
 
     certificates = CertificateFolder(folder, days)
     certificates.renew_all(authorities=ca)
-    common.report(
+    reports.report(
         json, {"written": list(map(str, certificates.written))}, *(f"wrote {path}" for path in certificates.written)
     )
 
@@ -97,14 +97,14 @@ def renew(
 def show(
     file: Annotated[Path | None, typer.Argument(help="A PEM file to show instead of the folder.")] = None,
     folder: Folder = FOLDER,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Show the names and the expiry of certificates. Exit code 1 if one has expired."""
     from ottla.certificates.certificate_folder import summarize_certificates
 
     summaries, now = summarize_certificates(file or folder), datetime.now(UTC)
     if json:
-        common.print_json(
+        reports.print_json(
             [
                 {**summary._asdict(), "file": str(summary.file), "days_left": (summary.expires - now).days}
                 for summary in summaries
@@ -121,6 +121,6 @@ def show(
             )
             for summary in summaries
         ]
-        common.print_lines(("FILE", "EXPIRES", "DAYS LEFT", "SUBJECT", "NAMES"), rows)
+        reports.print_table(("FILE", "EXPIRES", "DAYS LEFT", "SUBJECT", "NAMES"), rows, "cut")
     if expired := [summary.file.name for summary in summaries if summary.expires < now]:
-        common.fail(f"expired: {', '.join(expired)}")
+        exits.fail(f"expired: {', '.join(expired)}")

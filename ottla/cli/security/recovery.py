@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import common
+from ottla.cli import params, reports
 from ottla.cli.security.users import Generate, PasswordFile, UserName, read_password
 from ottla.common.platforms import require_node_support
 
@@ -23,7 +23,7 @@ def recover_user(
     password_file: PasswordFile = None,
     generate: Generate = False,
     data_dir: DataDir = DATA_DIR,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Set a password without logging in, when that of the administrator is lost. An unknown user is created.
 
@@ -40,7 +40,7 @@ def recover_user(
     password = read_password(password_file, generate=generate)
     ask_node(data_dir, ResetPassword(password_changes(name, password)))
     shown = {"password": password} if generate else {}
-    common.report(
+    reports.report(
         json,
         {"name": name, **shown},
         f"set the password of {name}",
@@ -53,7 +53,7 @@ def recover_acls(
         str, typer.Option("--principal", metavar="User:NAME", help="The principal that regains access.")
     ],
     data_dir: DataDir = DATA_DIR,
-    json: common.Json = False,
+    json: params.Json = False,
 ) -> None:
     """Let a principal change ACLs again, without logging in: allow it ALTER on the cluster, and remove the ACLs that
     deny it ALTER or DESCRIBE there. All other ACLs stay.
@@ -69,4 +69,4 @@ def recover_acls(
         raise typer.BadParameter("name one user, as User:NAME", param_hint="--principal")
     result = ask_node(data_dir, RestoreAccess(principal))
     lines = [*(f"added: {acl}" for acl in result.created), *(f"removed: {acl}" for acl in result.deleted)]
-    common.report(json, {"added": result.created, "removed": result.deleted}, *lines)
+    reports.report(json, {"added": result.created, "removed": result.deleted}, *lines)

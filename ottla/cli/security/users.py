@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple, cast
 import typer
 
 from ottla.certificates.secret_files import keep_out_of_git, write_private
-from ottla.cli import common
+from ottla.cli import exits, params, reports, runner
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
 from ottla.client.security.user_login import toml_text
@@ -65,8 +65,8 @@ def create(
             help="The number of iterations of the password hash.",
         ),
     ] = ITERATIONS_MIN,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Create a user. Without --password-file or --generate, this asks for the password, or reads standard input.
 
@@ -87,8 +87,8 @@ def create(
         await admin.set_password(name, password, mechanisms=mechanisms, iterations=iterations)
         return True
 
-    if not common.ask_admin(bootstrap, work):
-        common.fail(f"user {name!r} already exists: use rotate to change its password")
+    if not runner.ask_admin(bootstrap, work):
+        exits.fail(f"user {name!r} already exists: use rotate to change its password")
     _report(name, f"created user {name}", password if generate else None, config, json=json)
 
 
@@ -98,8 +98,8 @@ def rotate(
     password_file: PasswordFile = None,
     generate: Generate = False,
     save_config: SaveConfig = None,
-    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
-    json: common.Json = False,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
 ) -> None:
     """Change a user's password, with the same options as `create`. It applies to new logins immediately."""
     password = read_password(password_file, generate=generate)
@@ -114,29 +114,29 @@ def rotate(
             iterations=max(credential.iterations for credential in user.credentials),
         )
 
-    common.ask_admin(bootstrap, work)
+    runner.ask_admin(bootstrap, work)
     _report(name, f"changed the password of {name}", password if generate else None, config, json=json)
 
 
 @app.command()
-def delete(name: UserName, bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def delete(name: UserName, bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Delete a user's credentials. Its ACLs are kept: remove them with `ottla acls remove --principal User:NAME`."""
-    common.ask_admin(bootstrap, lambda admin: admin.delete_user(name))
+    runner.ask_admin(bootstrap, lambda admin: admin.delete_user(name))
     _report(name, f"deleted user {name}", None, None, json=json)
 
 
 @app.command("list")
-def list_users(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+def list_users(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """List the users that have a password, with their mechanisms and iterations."""
     users = {
         user.name: {mechanism_name(credential.mechanism): credential.iterations for credential in user.credentials}
-        for user in common.ask_admin(bootstrap, lambda admin: admin.users())
+        for user in runner.ask_admin(bootstrap, lambda admin: admin.users())
     }
     if json:
-        common.print_json([{"name": name, "iterations": iterations} for name, iterations in users.items()])
+        reports.print_json([{"name": name, "iterations": iterations} for name, iterations in users.items()])
     else:
         rows = [(name, *(iterations.get(mechanism) for mechanism in MECHANISMS)) for name, iterations in users.items()]
-        common.print_table(["USER", *MECHANISMS], rows)
+        reports.print_table(["USER", *MECHANISMS], rows)
 
 
 def read_password(file: Path | None, *, generate: bool) -> str:
@@ -155,10 +155,10 @@ def read_password(file: Path | None, *, generate: bool) -> str:
         else:
             text = read_text(file, source, PASSWORD_BYTES_MAX)
     except TextFileError as error:
-        common.fail(str(error))
+        exits.fail(str(error))
     password = text.partition("\n")[0]
     if not password:
-        common.fail(f"{source} has no password: write it into the first line, or use --generate")
+        exits.fail(f"{source} has no password: write it into the first line, or use --generate")
     return password
 
 
@@ -189,7 +189,7 @@ def _client_config(
     if file is None:
         return None
     if file.is_dir() or not os.access(file.absolute().parent, os.W_OK):
-        common.fail(f"--save-config {file}: name a file in an existing folder that you can write to")
+        exits.fail(f"--save-config {file}: name a file in an existing folder that you can write to")
     addresses, own = addresses_and_config(bootstrap)
     tls = own and own.credentials().tls
     settings = {
@@ -207,8 +207,8 @@ def _report(name: str, done: str, generated: str | None, config: _ConfigFile | N
     if config is not None:
         write_private(config.path, config.text.reveal())
         keep_out_of_git(config.path.parent, [re.sub(r"[][*?\\ ]", r"\\\g<0>", config.path.name)])
-        common.report(json, {"name": name, "client_config": str(config.path)}, done, f"wrote {config.path}")
+        reports.report(json, {"name": name, "client_config": str(config.path)}, done, f"wrote {config.path}")
     elif generated is None:
-        common.report(json, {"name": name}, done)
+        reports.report(json, {"name": name}, done)
     else:
-        common.report(json, {"name": name, "password": generated}, done, f"password: {generated}")
+        reports.report(json, {"name": name, "password": generated}, done, f"password: {generated}")

@@ -189,8 +189,8 @@ def test_an_invalid_value_is_reported_before_any_request(line: str, code: int, s
 @pytest.mark.level("nightly")
 def test_a_bug_is_reported_with_a_traceback_on_request() -> None:
     program = (
-        "import sys; from ottla.cli import common; from ottla.cli.main import program; "
-        "common.run = lambda _: 1 / 0; sys.argv = ['ottla', 'health']; program.main()"
+        "import sys; from ottla.cli import runner; from ottla.cli.main import program; "
+        "runner.run = lambda _: 1 / 0; sys.argv = ['ottla', 'health']; program.main()"
     )
     for debug, shown in (("", False), ("1", True)):
         done = subprocess.run(

@@ -4,22 +4,21 @@ import sys
 
 import pytest
 
-from ottla.cli import common
+from ottla.cli.reports import print_table
+
+WHOLE = ["N   WHY", "-   [ssl] x", "20  longer than this"]
 
 
-def test_text_in_brackets_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
-    common.print_table(["WHY"], [["[ssl] no certificate"]])
-    assert "[ssl] no certificate" in capsys.readouterr().out
-
-
-def test_a_terminal_cuts_the_last_column_and_a_pipe_gets_all(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    rows = [[1, "short"], [20, "longer than the terminal is wide"]]
-    common.print_lines(["N", "WHY"], rows)
-    whole = ["N   WHY", "1   short", "20  longer than the terminal is wide"]
-    assert capsys.readouterr().out.splitlines() == whole
+@pytest.mark.parametrize(
+    ("overflow", "last_row"),
+    [("keep", WHOLE[2:]), ("cut", ["20  longer t…"]), ("fold", ["20  longer", "    than this"])],
+)
+def test_only_a_terminal_cuts_or_folds_rows(overflow, last_row, capsys, monkeypatch):
+    rows = [[None, "[ssl] x"], [20, "longer than this"]]
+    monkeypatch.setenv("COLUMNS", "13")
+    monkeypatch.setenv("TTY_COMPATIBLE", "0")
+    print_table(["N", "WHY"], rows, overflow)
+    assert capsys.readouterr().out.splitlines() == WHOLE
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    monkeypatch.setenv("COLUMNS", "12")
-    common.print_lines(["N", "WHY"], rows)
-    assert capsys.readouterr().out.splitlines() == [*whole[:2], "20  longer …"]
+    print_table(["N", "WHY"], rows, overflow)
+    assert [line.rstrip() for line in capsys.readouterr().out.splitlines()] == WHOLE[:2] + last_row

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ottla.cli import common
+from ottla.cli import exits, reports
 from ottla.cli.printing import Printer
 from ottla.client.admin import Admin
 from ottla.client.channels import CHANNELS
@@ -24,10 +24,10 @@ ESCAPED = r"eve\x1b]0;title\x07\x9b2J\r"
 @pytest.mark.parametrize(
     "show",
     [
-        lambda text: common.print_table(["GROUP"], [[text]]),
-        lambda text: common.print_lines(["GROUP"], [[text]]),
-        lambda text: common.report(False, None, text),
-        lambda text: common.report_error(NoBrokerError(text)),
+        lambda text: reports.print_table(["GROUP"], [[text]]),
+        lambda text: reports.print_table(["GROUP"], [[text]], "cut"),
+        lambda text: reports.report(False, None, text),
+        lambda text: exits.report_error(NoBrokerError(text)),
     ],
     ids=["table", "lines", "report", "error"],
 )
@@ -37,7 +37,7 @@ def test_control_characters_are_escaped(show: Callable[[str], object], capsys: p
 
 
 def test_a_name_cannot_add_a_row_to_a_table(capsys: pytest.CaptureFixture[str]) -> None:
-    common.print_lines(["GROUP"], [["eve\nbilling"]])
+    reports.print_table(["GROUP"], [["eve\nbilling"]], "cut")
     assert capsys.readouterr().out == "GROUP\neve\\nbilling\n"
 
 
