@@ -1,33 +1,20 @@
 """The administration client: topics, settings, offsets, groups, transactions, ACLs, users, cluster and quorum."""
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self
 
-import grpc.aio
-
+from ottla.client.administration import access, backups, groups, log_dirs, nodes, topics, transactions
+from ottla.client.administration.calls import AdminCalls
 from ottla.client.cluster_view import ClusterView
-from ottla.client.coordinator_link import CoordinatorLink, refused
-from ottla.client.errors import BrokerError, NoBrokerError, raise_error
-from ottla.client.group_lookup import MAX_WAIT_S, find_coordinator, list_groups
-from ottla.client.group_offsets import CommitAs, GroupOffsets
-from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
-from ottla.client.randomness import new_random
+from ottla.client.errors import BrokerError, raise_error
+from ottla.client.group_lookup import find_coordinator, list_groups
+from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
-from ottla.client.retrying import retry_while_unavailable
-from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.client_config import BootstrapOrConfig
-from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, salted_credential, scram_mechanism
+from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS
 from ottla.v1 import admin_pb2 as pb
-from ottla.v1 import admin_pb2_grpc, common_pb2, groups_pb2
-
-TIMEOUT_S = 15.0
-QUORUM_TIMEOUT_S = 40.0
-STORE_TIMEOUT_S = 300.0
-REPAIR_TIMEOUT_S = 600.0
-"""A repair rewrites a whole segment."""
-
-Reply = TypeVar("Reply")
+from ottla.v1 import groups_pb2
 
 
 class Admin:
@@ -42,6 +29,7 @@ class Admin:
 
     def __init__(self, bootstrap: BootstrapOrConfig = None) -> None:
         self._view = ClusterView(bootstrap)
+        self._calls = AdminCalls(self._view)
 
     async def __aenter__(self) -> Self:
         return self
@@ -77,20 +65,9 @@ class Admin:
             assignments: The node ids of the replicas of partition 0, 1 and so on, instead of the two numbers.
             validate_only: Only check the request, and change nothing.
         """
-        topic = pb.NewTopic(
-            name=name,
-            partitions=partitions,
-            replication_factor=replication_factor,
-            configs=configs or {},
-            assignments=[
-                pb.ReplicaAssignment(partition=number, broker_ids=replicas)
-                for number, replicas in enumerate(assignments)
-            ],
+        return await topics.create_topic(
+            self._calls, name, partitions, replication_factor, configs, assignments, validate_only
         )
-        request = pb.CreateTopicsRequest(topics=[topic], validate_only=validate_only)
-        reply = await self._ask(lambda stub, timeout: stub.CreateTopics(request, timeout=timeout))
-        raise_error(reply.topics[0])
-        return reply.topics[0]
 
     async def delete_topic(self, name: str) -> None:
         """Permanently delete a topic and its records.
@@ -98,9 +75,7 @@ class Admin:
         Args:
             name: The name of the topic.
         """
-        request = pb.DeleteTopicsRequest(names=[name])
-        reply = await self._ask(lambda stub, timeout: stub.DeleteTopics(request, timeout=timeout))
-        raise_error(reply.topics[0])
+        await topics.delete_topic(self._calls, name)
 
     async def create_partitions(self, topic: str, total_count: int, *, validate_only: bool = False) -> None:
         """Add partitions to a topic.
@@ -110,8 +85,7 @@ class Admin:
             total_count: The number of partitions afterwards.
             validate_only: Only check the request, and change nothing.
         """
-        request = pb.CreatePartitionsRequest(topic=topic, total_count=total_count, validate_only=validate_only)
-        await self._ask(lambda stub, timeout: stub.CreatePartitions(request, timeout=timeout))
+        await topics.create_partitions(self._calls, topic, total_count, validate_only)
 
     async def topics(self, names: Sequence[str] = (), *, catch_up: bool = False) -> list[pb.Topic]:
         """Describe topics and their partitions.
@@ -123,16 +97,11 @@ class Admin:
         Raises:
             BrokerError: One of them does not exist.
         """
-        request = pb.GetMetadataRequest(topics=names, catch_up=catch_up)
-        reply = await self._ask(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
-        for topic in reply.topics:
-            raise_error(topic)
-        return list(reply.topics)
+        return await topics.topics(self._calls, names, catch_up)
 
     async def describe_cluster(self) -> pb.DescribeClusterResponse:
         """Return the brokers, the controller and the metadata level."""
-        request = pb.DescribeClusterRequest()
-        return await self._ask(lambda stub, timeout: stub.DescribeCluster(request, timeout=timeout))
+        return await nodes.describe_cluster(self._calls)
 
     async def topic_configs(self, topic: str) -> list[pb.ConfigEntry]:
         """Return all settings of a topic with their values and sources.
@@ -150,14 +119,7 @@ class Admin:
         Args:
             resource: The type and name of the resource.
         """
-        node_id = None
-        if resource.type == pb.RESOURCE_TYPE_BROKER and resource.name.isdigit():
-            await self._view.refresh([])
-            node_id = int(resource.name) if int(resource.name) in self._view.addresses else None
-        request = pb.DescribeConfigsRequest(resources=[resource])
-        reply = await self._ask(lambda stub, timeout: stub.DescribeConfigs(request, timeout=timeout), node_id=node_id)
-        raise_error(reply.resources[0])
-        return list(reply.resources[0].entries)
+        return await topics.configs(self._calls, resource)
 
     async def alter_configs(
         self,
@@ -175,10 +137,7 @@ class Admin:
             unset: The keys to remove, so that their defaults apply.
             validate_only: Only check the request, and change nothing.
         """
-        change = pb.ConfigChange(resource=resource, set=set_ or {}, unset=unset)
-        request = pb.AlterConfigsRequest(changes=[change], validate_only=validate_only)
-        reply = await self._ask(lambda stub, timeout: stub.AlterConfigs(request, timeout=timeout))
-        raise_error(reply.resources[0])
+        await topics.alter_configs(self._calls, resource, set_, unset, validate_only)
 
     async def alter_topic_configs(
         self,
@@ -206,9 +165,7 @@ class Admin:
         Args:
             kind: The type of the resources.
         """
-        request = pb.ListConfigResourcesRequest(types=[kind])
-        reply = await self._ask(lambda stub, timeout: stub.ListConfigResources(request, timeout=timeout))
-        return [resource.name for resource in reply.resources]
+        return await topics.config_resources(self._calls, kind)
 
     async def delete_records(self, topic: str, partition: int, before_offset: int = -1) -> int:
         """Delete the oldest records of a partition.
@@ -221,16 +178,7 @@ class Admin:
         Returns:
             The new log start offset.
         """
-        request = pb.DeleteRecordsRequest(
-            partitions=[pb.RecordsToDelete(topic=topic, partition=partition, before_offset=before_offset)]
-        )
-        reply = await self._view.call(
-            lambda stub, timeout: stub.DeleteRecords(request, timeout=timeout),
-            timeout_s=TIMEOUT_S,
-            node_id=await self._leader(topic, partition),
-        )
-        raise_error(reply.partitions[0])
-        return reply.partitions[0].log_start_offset
+        return await topics.delete_records(self._calls, topic, partition, before_offset)
 
     async def elect_leaders(
         self, partitions: Sequence[tuple[str, int]] = (), *, unclean: bool = False
@@ -241,12 +189,7 @@ class Admin:
             partitions: Pairs of a topic and a partition number; by default all.
             unclean: Elect any live replica if no eligible one is left, which loses records.
         """
-        request = pb.ElectLeadersRequest(
-            type=pb.ELECTION_TYPE_UNCLEAN if unclean else pb.ELECTION_TYPE_UNSPECIFIED,
-            partitions=[common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions],
-        )
-        reply = await self._ask(lambda stub, timeout: stub.ElectLeaders(request, timeout=timeout))
-        return list(reply.partitions)
+        return await topics.elect_leaders(self._calls, partitions, unclean)
 
     async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None:
         """Move a partition to other brokers.
@@ -267,20 +210,11 @@ class Admin:
         Returns:
             The result of each move.
         """
-        request = pb.AlterPartitionReassignmentsRequest(
-            reassignments=[
-                pb.Reassignment(topic=topic, partition=partition, replicas=replicas)
-                for (topic, partition), replicas in moves.items()
-            ]
-        )
-        reply = await self._ask(lambda stub, timeout: stub.AlterPartitionReassignments(request, timeout=timeout))
-        return list(reply.partitions)
+        return await topics.reassign_many(self._calls, moves)
 
     async def reassignments(self) -> list[pb.OngoingReassignment]:
         """Return the ongoing moves."""
-        request = pb.ListPartitionReassignmentsRequest()
-        reply = await self._ask(lambda stub, timeout: stub.ListPartitionReassignments(request, timeout=timeout))
-        return list(reply.reassignments)
+        return await topics.reassignments(self._calls)
 
     async def offsets(
         self, queries: Mapping[tuple[str, int], OffsetSpec | int]
@@ -290,17 +224,13 @@ class Admin:
         Args:
             queries: For each (topic, partition), an `OffsetSpec` or a timestamp in milliseconds.
         """
-        await self._view.refresh(sorted({topic for topic, _ in queries}))
-        return await find_offsets(self._view, queries)
+        return await topics.offsets(self._calls, queries)
 
     # Transactions.
 
     async def transactions(self) -> list[pb.DescribedTransaction]:
         """Return all transactional ids without their partitions, the oldest open transaction first."""
-        request = pb.ListTransactionsRequest()
-        replies = await self._ask_all(lambda stub, timeout: stub.ListTransactions(request, timeout=timeout))
-        by_id = {listed.transactional_id: listed for reply in replies for listed in reply.transactions}
-        return sorted(by_id.values(), key=lambda listed: (-listed.age_ms, listed.transactional_id))
+        return await transactions.transactions(self._calls)
 
     async def describe_transaction(self, transactional_id: str) -> pb.DescribedTransaction:
         """Return the state of a transactional id, with the partitions of its open transaction.
@@ -308,8 +238,7 @@ class Admin:
         Args:
             transactional_id: The id that the producer was created with.
         """
-        request = pb.DescribeTransactionRequest(transactional_id=transactional_id)
-        return (await self._ask(lambda stub, timeout: stub.DescribeTransaction(request, timeout=timeout))).transaction
+        return await transactions.describe_transaction(self._calls, transactional_id)
 
     async def abort_transaction(self, transaction: pb.DescribedTransaction) -> None:
         """Abort a transaction, and fence its producer. This is refused if it is no longer ongoing.
@@ -317,20 +246,11 @@ class Admin:
         Args:
             transaction: A result of `transactions` or `describe_transaction`.
         """
-        request = pb.AbortTransactionRequest(
-            transactional_id=transaction.transactional_id,
-            producer_id=transaction.producer_id,
-            producer_epoch=transaction.producer_epoch,
-            start_ms=transaction.start_ms,
-        )
-        await self._ask(lambda stub, timeout: stub.AbortTransaction(request, timeout=timeout))
+        await transactions.abort_transaction(self._calls, transaction)
 
     async def hanging_transactions(self) -> list[pb.OpenTransaction]:
         """Return the open transactions that no coordinator knows, in all partitions that have a leader."""
-        request = pb.FindHangingTransactionsRequest()
-        replies = await self._ask_all(lambda stub, timeout: stub.FindHangingTransactions(request, timeout=timeout))
-        hanging = (transaction for reply in replies for transaction in reply.transactions)
-        return sorted(hanging, key=lambda transaction: (transaction.topic, transaction.partition))
+        return await transactions.hanging_transactions(self._calls)
 
     async def abort_hanging_transaction(self, topic: str, partition: int, start_offset: int) -> None:
         """Abort a transaction that no coordinator knows. This is refused for any other.
@@ -340,9 +260,7 @@ class Admin:
             partition: The number of the partition.
             start_offset: The offset at which it begins, as `hanging_transactions` lists it.
         """
-        request = pb.AbortHangingTransactionRequest(topic=topic, partition=partition, start_offset=start_offset)
-        leader = await self._leader(topic, partition)
-        await self._ask(lambda stub, timeout: stub.AbortHangingTransaction(request, timeout=timeout), node_id=leader)
+        await transactions.abort_hanging_transaction(self._calls, topic, partition, start_offset)
 
     async def group_positions(
         self, node_id: int, group_id: str, offsets: Mapping[tuple[str, int], int]
@@ -354,14 +272,7 @@ class Admin:
             group_id: The id of the consumer group.
             offsets: The group's offsets by (topic, partition).
         """
-        await self._find(node_id)
-        request = pb.DescribeGroupPositionsRequest(group_id=group_id)
-        for (topic, partition), offset in offsets.items():
-            request.positions.add(topic=topic, partition=partition, offset=offset)
-        reply = await self._ask(
-            lambda stub, timeout: stub.DescribeGroupPositions(request, timeout=timeout), node_id=node_id
-        )
-        return list(reply.positions)
+        return await transactions.group_positions(self._calls, node_id, group_id, offsets)
 
     # Consumer groups and share groups.
 
@@ -394,13 +305,7 @@ class Admin:
         Raises:
             BrokerError: With GROUP_ID_NOT_FOUND, the group does not exist.
         """
-        request = groups_pb2.DescribeGroupsRequest(group_ids=[group_id])
-        reply = await self._link(group_id).call(
-            lambda stub, timeout: stub.DescribeGroups(request, timeout=timeout),
-            lambda response: refused(response.groups[0]),
-            max_wait_s=MAX_WAIT_S,
-        )
-        return reply.groups[0]
+        return await groups.describe_group(self._calls, group_id)
 
     async def describe_queue(self, group_id: str) -> groups_pb2.DescribeQueueResponse:
         """Return how many jobs of a group are ready, in progress, waiting for a retry or dead, and who has which.
@@ -410,17 +315,7 @@ class Admin:
         Args:
             group_id: The id of the group.
         """
-        request = groups_pb2.DescribeQueueRequest(group_id=group_id)
-        self._view.check_cluster()
-        try:
-            return await self._view.ask_groups(
-                lambda stub, timeout: stub.DescribeQueue(request, timeout=timeout), timeout_s=MAX_WAIT_S
-            )
-        except grpc.aio.AioRpcError as error:
-            if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-                # This node of a cluster that is being upgraded knows no figure yet.
-                return groups_pb2.DescribeQueueResponse()
-            raise BrokerError.of_call(error) from error
+        return await groups.describe_queue(self._calls, group_id)
 
     async def delete_group(self, group_id: str) -> dict[str, str]:
         """Delete a group without members, with its offsets and the retry logs in which nothing waits.
@@ -431,13 +326,7 @@ class Admin:
         Returns:
             The group's topics that stay, each with the reason.
         """
-        request = groups_pb2.DeleteGroupsRequest(group_ids=[group_id])
-        reply = await self._link(group_id).call(
-            lambda stub, timeout: stub.DeleteGroups(request, timeout=timeout),
-            lambda response: refused(response.groups[0]),
-            max_wait_s=MAX_WAIT_S,
-        )
-        return {topic.name: topic.reason for topic in reply.groups[0].kept_topics}
+        return await groups.delete_group(self._calls, group_id)
 
     async def group_offsets(
         self, group_id: str, partitions: Collection[TopicPartition] | None = None
@@ -450,8 +339,7 @@ class Admin:
             group_id: The id of the group.
             partitions: The partitions; by default all that have an offset.
         """
-        offsets = GroupOffsets(self._link(group_id), group_id, allow_share_group=True)
-        return await offsets.committed(partitions, MAX_WAIT_S)
+        return await groups.group_offsets(self._calls, group_id, partitions)
 
     async def alter_group_offsets(
         self, group_id: str, offsets: Mapping[tuple[str, int], int | OffsetAndMetadata]
@@ -465,15 +353,7 @@ class Admin:
         Raises:
             BrokerError: With UNKNOWN_MEMBER_ID or NON_EMPTY_GROUP, the group has members.
         """
-        to_commit = {
-            TopicPartition(*topic_partition): offset
-            if isinstance(offset, OffsetAndMetadata)
-            else OffsetAndMetadata(offset)
-            for topic_partition, offset in offsets.items()
-        }
-        await GroupOffsets(self._link(group_id), group_id, allow_share_group=True).commit(
-            to_commit, CommitAs(), MAX_WAIT_S
-        )
+        await groups.alter_group_offsets(self._calls, group_id, offsets)
 
     async def delete_group_offsets(
         self, group_id: str, partitions: Sequence[tuple[str, int]]
@@ -487,14 +367,7 @@ class Admin:
         Returns:
             The error of each partition, or None. It is GROUP_SUBSCRIBED_TO_TOPIC while a member reads the partition.
         """
-        request = groups_pb2.DeleteOffsetsRequest(
-            group_id=group_id,
-            partitions=[common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions],
-        )
-        reply = await self._link(group_id).call(
-            lambda stub, timeout: stub.DeleteOffsets(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
-        )
-        return {TopicPartition(offset.topic, offset.partition): refused(offset) for offset in reply.offsets}
+        return await groups.delete_group_offsets(self._calls, group_id, partitions)
 
     async def remove_members(self, group_id: str, members: Sequence[groups_pb2.LeavingMember]) -> None:
         """Remove members from a group.
@@ -506,14 +379,7 @@ class Admin:
         Raises:
             BrokerError: The first failure.
         """
-        request = groups_pb2.LeaveGroupRequest(group_id=group_id, members=members)
-        reply = await self._link(group_id).call(
-            lambda stub, timeout: stub.LeaveGroup(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
-        )
-        for member in reply.members:
-            refusal = refused(member)
-            if refusal is not None:
-                raise refusal
+        await groups.remove_members(self._calls, group_id, members)
 
     # The metadata quorum and its nodes.
 
@@ -524,13 +390,11 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        request = pb.UnregisterBrokerRequest(node_id=node_id)
-        await self._ask(lambda stub, timeout: stub.UnregisterBroker(request, timeout=timeout))
+        await nodes.unregister_broker(self._calls, node_id)
 
     async def describe_quorum(self) -> pb.DescribeQuorumResponse:
         """Describe the metadata quorum, as seen by its leader."""
-        request = pb.DescribeQuorumRequest()
-        return await self._ask(lambda stub, timeout: stub.DescribeQuorum(request, timeout=timeout))
+        return await nodes.describe_quorum(self._calls)
 
     async def add_voter(self, node_id: int) -> None:
         """Make a running node a voter. Waits until it has caught up with the metadata log.
@@ -538,8 +402,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        request = pb.AddVoterRequest(node_id=node_id)
-        await self._ask(lambda stub, timeout: stub.AddVoter(request, timeout=timeout), QUORUM_TIMEOUT_S)
+        await nodes.add_voter(self._calls, node_id)
 
     async def remove_voter(self, node_id: int) -> None:
         """Remove a node from the quorum.
@@ -547,8 +410,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        request = pb.RemoveVoterRequest(node_id=node_id)
-        await self._ask(lambda stub, timeout: stub.RemoveVoter(request, timeout=timeout), QUORUM_TIMEOUT_S)
+        await nodes.remove_voter(self._calls, node_id)
 
     async def transfer_quorum_leadership(self, node_id: int = -1) -> int:
         """Transfer the quorum's leadership to another voter.
@@ -559,11 +421,7 @@ class Admin:
         Returns:
             The id of the new leader.
         """
-        request = pb.TransferLeadershipRequest(node_id=node_id)
-        reply = await self._ask(
-            lambda stub, timeout: stub.TransferLeadership(request, timeout=timeout), QUORUM_TIMEOUT_S
-        )
-        return reply.leader_id
+        return await nodes.transfer_quorum_leadership(self._calls, node_id)
 
     async def stop_obstacle(self, node_id: int) -> str:
         """Return what a node would wait for after SIGTERM; "" if the cluster can spare it now.
@@ -571,8 +429,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        request = pb.CheckSafeToStopRequest(node_id=node_id)
-        return (await self._ask(lambda stub, timeout: stub.CheckSafeToStop(request, timeout=timeout))).obstacle
+        return await nodes.stop_obstacle(self._calls, node_id)
 
     async def update_metadata_level(self, level: int) -> int:
         """Raise the metadata level, which cannot be undone.
@@ -583,9 +440,7 @@ class Admin:
         Returns:
             The level afterwards.
         """
-        request = pb.UpdateMetadataLevelRequest(level=level)
-        reply = await self._ask(lambda stub, timeout: stub.UpdateMetadataLevel(request, timeout=timeout))
-        return reply.level
+        return await nodes.update_metadata_level(self._calls, level)
 
     # Quotas, ACLs and users.
 
@@ -599,16 +454,7 @@ class Admin:
             any_of: Kinds that match any name.
             strict: Exclude entities that also have a kind that was not requested.
         """
-        components = [
-            pb.ClientQuotaComponent(
-                kind=kind, match=pb.QUOTA_MATCH_DEFAULT if name is None else pb.QUOTA_MATCH_EXACT, name=name
-            )
-            for kind, name in (names or {}).items()
-        ]
-        components += [pb.ClientQuotaComponent(kind=kind, match=pb.QUOTA_MATCH_ANY) for kind in any_of]
-        request = pb.DescribeClientQuotasRequest(components=components, strict=strict)
-        reply = await self._ask(lambda stub, timeout: stub.DescribeClientQuotas(request, timeout=timeout))
-        return list(reply.quotas)
+        return await access.client_quotas(self._calls, names, any_of, strict)
 
     async def alter_client_quotas(
         self, entity: Mapping[str, str | None], *, set_: Mapping[str, float] | None = None, unset: Sequence[str] = ()
@@ -623,14 +469,7 @@ class Admin:
                 "10.0.0.7"}` has only connection_creation_rate, in connections per second.
             unset: The keys to remove, so that their defaults apply.
         """
-        change = pb.ClientQuotaChange(
-            entity=[pb.ClientQuotaPart(kind=kind, name=name) for kind, name in entity.items()],
-            set=set_ or {},
-            unset=unset,
-        )
-        request = pb.AlterClientQuotasRequest(changes=[change])
-        reply = await self._ask(lambda stub, timeout: stub.AlterClientQuotas(request, timeout=timeout))
-        raise_error(reply.quotas[0])
+        await access.alter_client_quotas(self._calls, entity, set_, unset)
 
     async def acls(self, matching: pb.Acl | None = None) -> list[pb.Acl]:
         """Return ACLs.
@@ -638,8 +477,7 @@ class Admin:
         Args:
             matching: A filter, whose empty fields match every value; by default all ACLs match.
         """
-        request = pb.DescribeAclsRequest(filter=matching)
-        return list((await self._ask(lambda stub, timeout: stub.DescribeAcls(request, timeout=timeout))).acls)
+        return await access.acls(self._calls, matching)
 
     async def create_acls(self, acls: Sequence[pb.Acl]) -> None:
         """Create ACLs; existing ones stay.
@@ -647,8 +485,7 @@ class Admin:
         Args:
             acls: The ACLs. `ottla.client.security.acl_roles` returns the usual ones.
         """
-        request = pb.CreateAclsRequest(acls=acls)
-        await self._ask(lambda stub, timeout: stub.CreateAcls(request, timeout=timeout))
+        await access.create_acls(self._calls, acls)
 
     async def delete_acls(self, filters: Sequence[pb.Acl]) -> list[pb.Acl]:
         """Delete the ACLs that match any of the filters, and return them.
@@ -656,8 +493,7 @@ class Admin:
         Args:
             filters: ACLs whose empty fields match every value. A filter without fields matches all.
         """
-        request = pb.DeleteAclsRequest(filters=filters)
-        return list((await self._ask(lambda stub, timeout: stub.DeleteAcls(request, timeout=timeout))).acls)
+        return await access.delete_acls(self._calls, filters)
 
     async def explain_access(
         self, principal: str, operation: str, kind: pb.AclResourceType.ValueType, name: str, *, host: str = ""
@@ -674,10 +510,7 @@ class Admin:
         Raises:
             ValueError: The operation is unknown.
         """
-        request = pb.ExplainAccessRequest(
-            principal=principal, host=host, operation=acl_operation(operation), resource_type=kind, resource_name=name
-        )
-        return await self._ask(lambda stub, timeout: stub.ExplainAccess(request, timeout=timeout))
+        return await access.explain_access(self._calls, principal, operation, kind, name, host)
 
     async def users(self, names: Sequence[str] = ()) -> list[pb.ScramUser]:
         """Return users with their SCRAM mechanisms.
@@ -688,11 +521,7 @@ class Admin:
         Raises:
             BrokerError: One of them does not exist.
         """
-        request = pb.DescribeUserScramCredentialsRequest(users=names)
-        reply = await self._ask(lambda stub, timeout: stub.DescribeUserScramCredentials(request, timeout=timeout))
-        for user in reply.users:
-            raise_error(user)
-        return list(reply.users)
+        return await access.users(self._calls, names)
 
     async def set_password(
         self,
@@ -713,8 +542,7 @@ class Admin:
         Raises:
             ValueError: An argument is invalid.
         """
-        credentials = [salted_credential(user, password, mechanism, iterations) for mechanism in mechanisms]
-        await self._alter_user(pb.AlterUserScramCredentialsRequest(upsertions=credentials))
+        await access.set_password(self._calls, user, password, mechanisms, iterations)
 
     async def delete_user(self, user: str, *, mechanisms: Sequence[str] = ()) -> None:
         """Delete a user's credentials. Its ACLs stay.
@@ -723,21 +551,13 @@ class Admin:
             user: The user's name.
             mechanisms: The SCRAM mechanisms; by default all.
         """
-        numbers = [scram_mechanism(name) for name in mechanisms]
-        numbers = numbers or [credential.mechanism for credential in (await self.users([user]))[0].credentials]
-        deletions = [pb.ScramCredentialDeletion(user=user, mechanism=number) for number in numbers]
-        await self._alter_user(pb.AlterUserScramCredentialsRequest(deletions=deletions))
-
-    async def _alter_user(self, request: pb.AlterUserScramCredentialsRequest) -> None:
-        reply = await self._ask(lambda stub, timeout: stub.AlterUserScramCredentials(request, timeout=timeout))
-        for user in reply.users:
-            raise_error(user)
+        await access.delete_user(self._calls, user, mechanisms)
 
     # Backups and restores.
 
     async def backup_status(self) -> pb.DescribeBackupResponse:
         """Return the last restore point, what is left of a restore, and what fails."""
-        return await self._ask(lambda stub, timeout: stub.DescribeBackup(pb.DescribeBackupRequest(), timeout=timeout))
+        return await backups.backup_status(self._calls)
 
     async def restore_points(
         self, url: str = "", *, cluster_id: str = "", at_ms: int | None = None, topic: str = ""
@@ -750,8 +570,7 @@ class Admin:
             at_ms: Leave out those after this time, in milliseconds since the epoch.
             topic: List only the newest one of each topic that had this name.
         """
-        request = pb.ListRestorePointsRequest(url=url, cluster_id=cluster_id, at_ms=at_ms, topic=topic)
-        return await self._ask(lambda stub, timeout: stub.ListRestorePoints(request, timeout=timeout), STORE_TIMEOUT_S)
+        return await backups.restore_points(self._calls, url, cluster_id, at_ms, topic)
 
     async def create_restore_point(self, timeout_s: float = 60.0) -> pb.RestorePoint:
         """Write a restore point with everything that is committed now.
@@ -759,10 +578,7 @@ class Admin:
         Args:
             timeout_s: How long to wait for it.
         """
-        request = pb.CreateRestorePointRequest()
-        reply = await self._ask(lambda stub, timeout: stub.CreateRestorePoint(request, timeout=timeout), timeout_s)
-        raise_error(reply)
-        return reply.restore_point
+        return await backups.create_restore_point(self._calls, timeout_s)
 
     async def verify_restore_point(
         self, key: str, url: str = "", *, on_progress: Callable[[int], None] = lambda _: None
@@ -777,14 +593,7 @@ class Admin:
         Returns:
             Its missing and damaged objects.
         """
-        request, problems = pb.VerifyRestorePointRequest(url=url, key=key), list[str]()
-        while True:
-            part = await self._ask(lambda stub, limit: stub.VerifyRestorePoint(request, timeout=limit), STORE_TIMEOUT_S)
-            problems += part.problems
-            on_progress(part.size_bytes)
-            if not part.HasField("position"):
-                return list(dict.fromkeys(problems))
-            request.position.CopyFrom(part.position)
+        return await backups.verify_restore_point(self._calls, key, url, on_progress)
 
     async def restore(
         self,
@@ -817,19 +626,21 @@ class Admin:
             allow_insecure: It is needed if the source checked ACLs and this cluster does not. Every client can then
                 read the restored records.
         """
-        request = pb.RestoreRequest(
-            url=url,
-            cluster_id=cluster_id,
-            at_ms=at_ms,
-            topic=topic,
-            new_name=new_name,
-            validate_only=validate_only,
-            topic_id=topic_id,
-            partial=partial,
-            keep_in_store=keep_in_store,
-            allow_insecure=allow_insecure,
+        return await backups.restore(
+            self._calls,
+            pb.RestoreRequest(
+                url=url,
+                cluster_id=cluster_id,
+                at_ms=at_ms,
+                topic=topic,
+                new_name=new_name,
+                validate_only=validate_only,
+                topic_id=topic_id,
+                partial=partial,
+                keep_in_store=keep_in_store,
+                allow_insecure=allow_insecure,
+            ),
         )
-        return await self._ask(lambda stub, timeout: stub.Restore(request, timeout=timeout), STORE_TIMEOUT_S)
 
     async def accept_remote_loss(self, loss: pb.RemoteLoss) -> None:
         """Give up records that the object store has lost, so that readers skip their offsets.
@@ -837,8 +648,7 @@ class Admin:
         Args:
             loss: One of the losses that `backup_status` lists.
         """
-        request = pb.AcceptRemoteLossRequest(loss=loss)
-        await self._ask(lambda stub, timeout: stub.AcceptRemoteLoss(request, timeout=timeout))
+        await backups.accept_remote_loss(self._calls, loss)
 
     # The data directory of a node: logs, stray logs and damage.
 
@@ -849,9 +659,7 @@ class Admin:
             node_id: The id of the node.
             topics: The topics; by default all.
         """
-        await self._view.refresh([])
-        request = pb.DescribeLogDirsRequest(topics=topics)
-        return await self._ask(lambda stub, timeout: stub.DescribeLogDirs(request, timeout=timeout), node_id=node_id)
+        return await log_dirs.log_dir(self._calls, node_id, topics)
 
     async def read_stray_log(self, node_id: int, folder: str, offset: int) -> bytes:
         """Read record batches of a stray log.
@@ -864,10 +672,7 @@ class Admin:
         Returns:
             The encoded batches; empty at the end.
         """
-        await self._find(node_id)
-        request = pb.ReadStrayLogRequest(folder=folder, offset=offset)
-        reply = await self._ask(lambda stub, timeout: stub.ReadStrayLog(request, timeout=timeout), node_id=node_id)
-        return reply.batches
+        return await log_dirs.read_stray_log(self._calls, node_id, folder, offset)
 
     async def delete_stray_log(self, node_id: int, folder: str) -> None:
         """Permanently delete a stray log of a node.
@@ -876,9 +681,7 @@ class Admin:
             node_id: The id of the node.
             folder: The stray log's folder, as `log_dir` lists it.
         """
-        await self._find(node_id)
-        request = pb.DeleteStrayLogRequest(folder=folder)
-        await self._ask(lambda stub, timeout: stub.DeleteStrayLog(request, timeout=timeout), node_id=node_id)
+        await log_dirs.delete_stray_log(self._calls, node_id, folder)
 
     async def start_scrub(self, node_id: int) -> pb.ScrubResponse:
         """Make a node read all its logs now, to find damage. A scrub that is running begins again.
@@ -886,9 +689,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        await self._find(node_id)
-        request = pb.ScrubRequest(start=True)
-        return await self._ask(lambda stub, timeout: stub.Scrub(request, timeout=timeout), node_id=node_id)
+        return await log_dirs.scrub(self._calls, node_id, start=True)
 
     async def scrub_progress(self, node_id: int) -> pb.ScrubResponse:
         """Describe the current or the last scrub of a node.
@@ -896,9 +697,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        await self._find(node_id)
-        request = pb.ScrubRequest()
-        return await self._ask(lambda stub, timeout: stub.Scrub(request, timeout=timeout), node_id=node_id)
+        return await log_dirs.scrub(self._calls, node_id, start=False)
 
     async def accept_loss(self, topic: str, partition: int, first_offset: int, last_offset: int) -> None:
         """Give up damaged records of which no replica has an intact copy, so that consumers skip them.
@@ -911,54 +710,4 @@ class Admin:
             first_offset: The first damaged offset.
             last_offset: The last damaged offset, inclusive.
         """
-        request = pb.AcceptLossRequest(
-            topic=topic, partition=partition, first_offset=first_offset, last_offset=last_offset
-        )
-        leader = await self._leader(topic, partition)
-        await self._ask(lambda stub, timeout: stub.AcceptLoss(request, timeout=timeout), REPAIR_TIMEOUT_S, leader)
-
-    # Internals.
-
-    async def _find(self, node_id: int) -> None:
-        """Look up the address of a node. Raises NoBrokerError."""
-        if node_id not in self._view.addresses:
-            await self._view.refresh([])
-        self._view.channel_to(node_id)
-
-    async def _leader(self, topic: str, partition: int) -> int:
-        await self._view.refresh([topic])
-        if (node_id := self._view.leader(topic, partition).node_id) < 0:
-            if topic not in self._view.topics and topic in self._view.errors:
-                raise self._view.errors[topic]
-            is_known = topic in self._view.topics and partition < len(self._view.topics[topic].leaders)
-            raise NoBrokerError(
-                f"{topic}-{partition} {'has no leader at the moment' if is_known else 'does not exist'}"
-            )
-        return node_id
-
-    async def _ask(
-        self,
-        attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]],
-        timeout_s: float = TIMEOUT_S,
-        node_id: int | None = None,
-    ) -> Reply:
-        self._view.check_cluster()
-        try:
-            return await self._view.call(attempt, timeout_s=timeout_s, node_id=node_id)
-        except grpc.aio.AioRpcError as error:
-            raise BrokerError.of_call(error) from error
-
-    async def _ask_all(
-        self, attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]]
-    ) -> list[Reply]:
-        """Return the replies of all brokers that are not fenced."""
-
-        async def ask_once() -> list[Reply]:
-            brokers = (await self.describe_cluster()).brokers
-            return [await self._ask(attempt, node_id=broker.node_id) for broker in brokers if not broker.fenced]
-
-        await self._view.refresh([])
-        return await retry_while_unavailable(self._view, [], ask_once)
-
-    def _link(self, group_id: str) -> CoordinatorLink:
-        return CoordinatorLink(self._view, group_id, new_random())
+        await log_dirs.accept_loss(self._calls, topic, partition, first_offset, last_offset)

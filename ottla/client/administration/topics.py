@@ -1,0 +1,128 @@
+"""Requests about topics, their partitions and settings."""
+
+from collections.abc import Mapping, Sequence
+
+from ottla.client.administration.calls import TIMEOUT_S, AdminCalls
+from ottla.client.errors import raise_error
+from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
+from ottla.v1 import admin_pb2 as pb
+from ottla.v1 import common_pb2
+
+
+async def create_topic(
+    calls: AdminCalls,
+    name: str,
+    partitions: int,
+    replication_factor: int,
+    configs: Mapping[str, str] | None,
+    assignments: Sequence[Sequence[int]],
+    validate_only: bool,
+) -> pb.CreatedTopic:
+    topic = pb.NewTopic(
+        name=name,
+        partitions=partitions,
+        replication_factor=replication_factor,
+        configs=configs or {},
+        assignments=[
+            pb.ReplicaAssignment(partition=number, broker_ids=replicas) for number, replicas in enumerate(assignments)
+        ],
+    )
+    request = pb.CreateTopicsRequest(topics=[topic], validate_only=validate_only)
+    reply = await calls.ask(lambda stub: stub.CreateTopics, request)
+    raise_error(reply.topics[0])
+    return reply.topics[0]
+
+
+async def delete_topic(calls: AdminCalls, name: str) -> None:
+    reply = await calls.ask(lambda stub: stub.DeleteTopics, pb.DeleteTopicsRequest(names=[name]))
+    raise_error(reply.topics[0])
+
+
+async def create_partitions(calls: AdminCalls, topic: str, total_count: int, validate_only: bool) -> None:
+    request = pb.CreatePartitionsRequest(topic=topic, total_count=total_count, validate_only=validate_only)
+    await calls.ask(lambda stub: stub.CreatePartitions, request)
+
+
+async def topics(calls: AdminCalls, names: Sequence[str], catch_up: bool) -> list[pb.Topic]:
+    reply = await calls.ask(lambda stub: stub.GetMetadata, pb.GetMetadataRequest(topics=names, catch_up=catch_up))
+    for topic in reply.topics:
+        raise_error(topic)
+    return list(reply.topics)
+
+
+async def configs(calls: AdminCalls, resource: pb.ConfigResource) -> list[pb.ConfigEntry]:
+    node_id = None
+    if resource.type == pb.RESOURCE_TYPE_BROKER and resource.name.isdigit():
+        await calls.view.refresh([])
+        node_id = int(resource.name) if int(resource.name) in calls.view.addresses else None
+    request = pb.DescribeConfigsRequest(resources=[resource])
+    reply = await calls.ask(lambda stub: stub.DescribeConfigs, request, node_id=node_id)
+    raise_error(reply.resources[0])
+    return list(reply.resources[0].entries)
+
+
+async def alter_configs(
+    calls: AdminCalls,
+    resource: pb.ConfigResource,
+    set_: Mapping[str, str] | None,
+    unset: Sequence[str],
+    validate_only: bool,
+) -> None:
+    change = pb.ConfigChange(resource=resource, set=set_ or {}, unset=unset)
+    request = pb.AlterConfigsRequest(changes=[change], validate_only=validate_only)
+    reply = await calls.ask(lambda stub: stub.AlterConfigs, request)
+    raise_error(reply.resources[0])
+
+
+async def config_resources(calls: AdminCalls, kind: pb.ResourceType.ValueType) -> list[str]:
+    reply = await calls.ask(lambda stub: stub.ListConfigResources, pb.ListConfigResourcesRequest(types=[kind]))
+    return [resource.name for resource in reply.resources]
+
+
+async def delete_records(calls: AdminCalls, topic: str, partition: int, before_offset: int) -> int:
+    request = pb.DeleteRecordsRequest(
+        partitions=[pb.RecordsToDelete(topic=topic, partition=partition, before_offset=before_offset)]
+    )
+    reply = await calls.view.call(
+        lambda stub, timeout: stub.DeleteRecords(request, timeout=timeout),
+        timeout_s=TIMEOUT_S,
+        node_id=await calls.leader(topic, partition),
+    )
+    raise_error(reply.partitions[0])
+    return reply.partitions[0].log_start_offset
+
+
+async def elect_leaders(
+    calls: AdminCalls, partitions: Sequence[tuple[str, int]], unclean: bool
+) -> list[pb.ElectedLeader]:
+    request = pb.ElectLeadersRequest(
+        type=pb.ELECTION_TYPE_UNCLEAN if unclean else pb.ELECTION_TYPE_UNSPECIFIED,
+        partitions=[common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions],
+    )
+    reply = await calls.ask(lambda stub: stub.ElectLeaders, request)
+    return list(reply.partitions)
+
+
+async def reassign_many(
+    calls: AdminCalls, moves: Mapping[tuple[str, int], Sequence[int]]
+) -> list[pb.AlteredReassignment]:
+    request = pb.AlterPartitionReassignmentsRequest(
+        reassignments=[
+            pb.Reassignment(topic=topic, partition=partition, replicas=replicas)
+            for (topic, partition), replicas in moves.items()
+        ]
+    )
+    reply = await calls.ask(lambda stub: stub.AlterPartitionReassignments, request)
+    return list(reply.partitions)
+
+
+async def reassignments(calls: AdminCalls) -> list[pb.OngoingReassignment]:
+    reply = await calls.ask(lambda stub: stub.ListPartitionReassignments, pb.ListPartitionReassignmentsRequest())
+    return list(reply.reassignments)
+
+
+async def offsets(
+    calls: AdminCalls, queries: Mapping[tuple[str, int], OffsetSpec | int]
+) -> dict[tuple[str, int], OffsetAndTime]:
+    await calls.view.refresh(sorted({topic for topic, _ in queries}))
+    return await find_offsets(calls.view, queries)
