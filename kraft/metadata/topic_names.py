@@ -28,6 +28,11 @@ CHECK_TOPIC = "__ottla_check"
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
+def is_internal(name: str) -> bool:
+    """Return whether a topic is one of Ottla's own, or is kept for a group, like a retry log."""
+    return name.startswith("__") or name.endswith(SUFFIXES)
+
+
 def check_topic_name(name: str) -> None:
     """Check a topic name. Raises InvalidTopicNameError naming the broken rule."""
     problem = _problem(name)

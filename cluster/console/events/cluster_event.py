@@ -4,8 +4,6 @@ from typing import Literal
 
 from msgspec import Struct
 
-from ottla.retries.topic_names import SUFFIXES
-
 EventKind = Literal[
     "quorum_role",
     "connection_lost",
@@ -41,11 +39,6 @@ class EventPartition(Struct, frozen=True):
     leader_epoch: int
     isr: tuple[int, ...] = ()
     last_append_ms: int = 0
-
-    @property
-    def is_internal(self) -> bool:
-        """Whether the topic is one of Ottla's own. Lists that are cut short begin with the users' topics."""
-        return self.topic.startswith("__") or self.topic.endswith(SUFFIXES)
 
 
 class ClusterEvent(Struct, frozen=True):

@@ -11,6 +11,7 @@ from typing import Literal
 from msgspec import Struct
 
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
+from ottla.kraft.metadata.topic_names import is_internal
 
 CAUSES_MS = 30_000
 """Events this long before a broker was fenced may belong to its failover. Time without a controller does not count,
@@ -255,7 +256,9 @@ class FailoverAssembler:
                     is_busy=is_busy,
                     record_wait_ms=_time_between(event.time_ms, appends.get(partition)) if is_busy else None,
                 )
-                ranked.append(((partition.is_internal, not is_busy, partition.topic, partition.partition), steps))
+                ranked.append(
+                    ((is_internal(partition.topic), not is_busy, partition.topic, partition.partition), steps)
+                )
         return [steps for _, steps in sorted(ranked, key=lambda entry: entry[0])]
 
     def _errors(self, began_ms: int, ended_ms: int) -> dict[str, int]:

@@ -20,6 +20,7 @@ from ottla.kraft.metadata.records import (
     RegisterBroker,
     UnregisterBroker,
 )
+from ottla.kraft.metadata.topic_names import is_internal
 from ottla.kraft.metadata_cache import AppliedEntry
 
 
@@ -47,7 +48,9 @@ class MetadataEvents:
                 broker=broker,
                 count=len(partitions),
                 leaderless=sum(partition.leader == NO_LEADER for partition in partitions),
-                partitions=tuple(sorted(partitions, key=lambda partition: partition.is_internal)[:PARTITIONS_LISTED]),
+                partitions=tuple(
+                    sorted(partitions, key=lambda partition: is_internal(partition.topic))[:PARTITIONS_LISTED]
+                ),
             )
 
     def _broker_event(self, record: Record, offset: int) -> tuple[EventKind, int] | None:

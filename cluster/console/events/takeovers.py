@@ -15,6 +15,7 @@ from ottla.cluster.console.events.guarded_callback import attach_guarded
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.clock import Clock
+from ottla.kraft.metadata.topic_names import is_internal
 
 WATCH_MS = 10_000
 """A first append that comes later is not part of the failover."""
@@ -81,7 +82,7 @@ class TakeoverWatches:
         for topic_id, state in moved:
             if partition := self._replicas.partitions.get(TopicIdPartition(topic_id, state.partition)):
                 candidates.append((partition, replace(state, last_append_ms=_last_append_ms(partition))))
-        candidates.sort(key=lambda candidate: (candidate[1].is_internal, -candidate[1].last_append_ms))
+        candidates.sort(key=lambda candidate: (is_internal(candidate[1].topic), -candidate[1].last_append_ms))
         del candidates[room:]
         if not candidates:
             return

@@ -29,7 +29,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import PartitionRegistration, TopicImage
 from ottla.kraft.metadata.partition_change import effective_min_isr
-from ottla.retries.topic_names import SUFFIXES
+from ottla.kraft.metadata.topic_names import is_internal
 
 
 class TopicDetailRequest(Struct, frozen=True):
@@ -152,7 +152,7 @@ async def topic_summary(state: SurveyedCluster, topic: TopicImage, readers: Sequ
         name=topic.name,
         partitions=len(topic.partitions),
         replication_factor=len(topic.partitions[0].target_replicas) if topic.partitions else 0,
-        internal=topic.name.startswith("__") or topic.name.endswith(SUFFIXES),
+        internal=is_internal(topic.name),
         size_bytes=size_bytes if is_whole else None,
         records=records if is_whole else None,
         records_in_per_s=(round(sum(rate.records_in for rate in rates), 1) or NO_RATE) if is_whole else None,
