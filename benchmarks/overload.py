@@ -32,9 +32,8 @@ WINDOW_S = 5
 PAUSE_S = 0.1
 HEADER = (
     "| times the capacity | offered/s | served | in the worst 5 s | refused with a delay | cancelled | expired "
-    "| p50 ms before; 5 s after | longest wait of another gRPC client, s | of a Kafka client, s | expired leases |\n"
-    + "| --- " * 11
-    + "|"
+    "| p50 ms before; 5 s after | longest wait of another gRPC client, s | of a Kafka client, s | lapsed leases "
+    "| fenced nodes |\n" + "| --- " * 12 + "|"
 )
 
 
@@ -95,12 +94,13 @@ class Spikes:
         if self._producer.flush(60) or any(errors):
             raise SystemExit(f"the Kafka client got no acknowledgement: {errors}")
 
-    def _expired_leases(self) -> int:
-        return sum(path.read_text("utf-8").count("lease expired") for path in self._folder.glob("**/node*.log"))
+    def _lapses_and_fences(self) -> list[int]:
+        logs = "".join(path.read_text("utf-8") for path in self._folder.glob("**/node*.log"))
+        return [logs.count(event) for event in ("lease expired", "] unfenced ")]
 
     def measure(self, times: float, seconds: int) -> str:
         """Return the table's row for one spike."""
-        before, leases = self._offer(1 / 3, 2), self._expired_leases()
+        before, earlier = self._offer(1 / 3, 2), self._lapses_and_fences()
         with ThreadPoolExecutor() as threads:
             waits = [threads.submit(_longest_wait_s, each, seconds) for each in (self._publish, self._produce)]
             spike = self._offer(times, seconds)
@@ -119,7 +119,7 @@ class Spikes:
             ),
             f"{before['p50_ms']:.0f}; {after['p50_ms']:.0f}",
             *(f"{wait.result():.1f}" for wait in waits),
-            str(self._expired_leases() - leases),
+            *(str(count - old) for count, old in zip(self._lapses_and_fences(), earlier, strict=True)),
         ]
         return f"| {' | '.join(cells)} |"
 

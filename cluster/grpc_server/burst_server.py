@@ -14,8 +14,10 @@ would only cost time.
 
 A refusal costs a third of a served call, so in a large overload refusals alone would fill the loop, and every call
 would expire before it is seen. So the server asks for fewer calls when it refuses many (`_Accepts`), and the core
-cancels the rest after a second, for less. The core cannot tell clients apart, but it can keep a separate
-queue for a method. Publish has one, so that a flood of it does not get streams and health checks cancelled.
+cancels the rest. That costs an eighth of a served call if its queue is full, and nearly twice as much after a wait in
+it. So that queue is short, and a harmless wave of calls waits in the completion queue instead. The core cannot tell
+clients apart, but it can keep a separate queue for a method. Publish has one, so that a flood of it does not get
+streams and health checks cancelled.
 
 The core aborts the process if an operation starts after the queue's shutdown, or if a server with a port is destroyed
 before its own shutdown. A queue that is freed with open operations blocks the process forever. So `stop` goes through
@@ -54,10 +56,12 @@ log = get_logger("grpc")
 
 OPEN_ACCEPTS = 128
 """Each of the core's queues passes on this many new calls before the loop must ask for more."""
-MAX_CALLS_IN_CORE, MAX_S_IN_CORE = 4096, 1
-"""The limits of each of these queues. A burst fits into them. In an overload all calls wait this long."""
-REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S = 1024, 10, 0.01
-"""The lasting rate of refusals takes a tenth of the loop. The ticks of a busy loop are further apart."""
+MAX_CALLS_IN_CORE, MAX_S_IN_CORE = 1024, 1
+"""The limits of each of these queues. In an overload all calls wait this long."""
+MAX_CALLS_IN_WAVE = 4096
+"""This many calls of a queue may have arrived before the loop takes them, if there is memory for them."""
+REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S = 1024, 2, 0.01
+"""The lasting rate of refusals takes a thirtieth of the loop. The ticks of a busy loop are further apart."""
 WATCH_S = 0.5
 """A call with records learns at most this late that its caller has left. Most end sooner, and save an operation."""
 PUBLISH = "/ottla.v1.MessagingService/Publish"
@@ -122,18 +126,20 @@ class _Method(NamedTuple):
 
 
 class _Accepts:
-    """Asks one of the core's queues for calls, as long as there is a budget for refusing them."""
+    """Asks one of the core's queues for calls: freely while there is a budget for refusals, else one per answer."""
 
     def __init__(self, server: "BurstServer", request_call: Callable[[object], object], path: str = "") -> None:
         """`path` is the queue's only method, which the core does not report."""
         self.path = path.encode()
+        self.budget = REFUSALS_AT_ONCE
         self._server = server
         self._request_call = request_call
-        self._open, self._budget = 0, REFUSALS_AT_ONCE
-        self._ask_for_calls()
+        self._open = 0
+        """The calls that were asked for and not yet taken. The core passes them on without waiting for the loop."""
+        self._ask_for_calls(min(self.budget, OPEN_ACCEPTS))
 
-    def _ask_for_calls(self) -> None:
-        while self._open < min(self._budget, OPEN_ACCEPTS) and self._server.state is _SERVING:
+    def _ask_for_calls(self, open_accepts: int) -> None:
+        while self._open < open_accepts and self._server.state is _SERVING:
             self._open += 1
             self._request_call(self._on_call)
 
@@ -141,18 +147,27 @@ class _Accepts:
         self._open -= 1
         if event.success:
             self._server.take_call(event, self)
-            self._ask_for_calls()
+            self._ask_for_calls(min(self.budget, OPEN_ACCEPTS))
+
+    def expect_many(self, open_accepts: int) -> None:
+        """Make room for calls that arrive faster than the loop takes them, unless it has refused some lately."""
+        if self.budget == REFUSALS_AT_ONCE:
+            self._ask_for_calls(open_accepts)
+
+    def replace_answered_call(self) -> None:
+        """Ask for a call without a budget. It takes the place of the answered one, so it causes no refusal."""
+        self._ask_for_calls(min(self._open + 1, OPEN_ACCEPTS))
 
     def hold_back(self) -> None:
         """Charge the budget. A debt is possible, because a call is often refused some time after its arrival."""
-        if self._budget == REFUSALS_AT_ONCE:
+        if self.budget == REFUSALS_AT_ONCE:
             self._server.loop.call_later(TICK_S, self._refill)
-        self._budget = max(self._budget - 1, -OPEN_ACCEPTS)
+        self.budget = max(self.budget - 1, -OPEN_ACCEPTS)
 
     def _refill(self) -> None:
-        self._budget = min(self._budget + REFUSALS_PER_TICK, REFUSALS_AT_ONCE)
-        self._ask_for_calls()
-        if self._budget < REFUSALS_AT_ONCE:
+        self.budget = min(self.budget + REFUSALS_PER_TICK, REFUSALS_AT_ONCE)
+        self._ask_for_calls(min(self.budget, OPEN_ACCEPTS))
+        if self.budget < REFUSALS_AT_ONCE:
             self._server.loop.call_later(TICK_S, self._refill)
 
 
@@ -167,7 +182,8 @@ class BurstServer:
         max_pending_calls: int,
     ) -> None:
         """A call with a queue reads its request in its turn. `max_pending_calls` is as in `QueueLimits`."""
-        in_core = max(1, min(max_pending_calls // 2, MAX_CALLS_IN_CORE))
+        in_wave = max(1, min(max_pending_calls // 2, MAX_CALLS_IN_WAVE))
+        in_core = min(in_wave, MAX_CALLS_IN_CORE)
         self.state = _State.NEW
         self.loop = asyncio.get_running_loop()
         self.limited_log = RateLimitedLogger(log)
@@ -180,7 +196,9 @@ class BurstServer:
         self._queue_of = queue_of
         self._unstarted: deque[_Call] = deque()
         """The calls without a queue. Thousands of streams arrive faster than they start, and must leave the core."""
-        self._max_unstarted = max(1, max_pending_calls - 2 * in_core)
+        self._max_unstarted = max(1, max_pending_calls - 2 * in_wave)
+        self._accepts: list[_Accepts] = []
+        self._max_open_accepts = in_wave - in_core
         self._services: list[grpc.GenericRpcHandler] = []
         self._methods: dict[bytes, _Method] = {}
         self._queue = cygrpc.CompletionQueue()
@@ -217,9 +235,9 @@ class BurstServer:
         self.state = _State.SERVING
         self._thread.start()
         queues = self._queue, self._queue
-        _Accepts(self, partial(self._server.request_call, *queues))
+        request_other = partial(self._server.request_call, *queues)
         request_publish = partial(self._server.request_registered_call, *queues, PUBLISH)
-        _Accepts(self, request_publish, PUBLISH)
+        self._accepts += _Accepts(self, request_publish, PUBLISH), _Accepts(self, request_other)
 
     async def stop(self, grace: None) -> None:
         """End all calls with UNAVAILABLE, close the connections and the ports, and end the thread."""
@@ -261,6 +279,8 @@ class BurstServer:
             while self._handle_event(polled.pop() if polled else self._queue.poll(WITHOUT_WAITING)):
                 events += 1
                 if events >= BURST_EVENTS + len(self._unstarted) or real_time.perf_counter() >= end_s:
+                    for accepts in self._accepts:
+                        accepts.expect_many(self._max_open_accepts)
                     break
             for _ in range(min(len(self._unstarted), BURST_STREAMS)):
                 call = self._unstarted.popleft()
@@ -393,6 +413,8 @@ class _Call:
                     method.queue.leave(self)
             sent = self.send_status(_OK, response=response)
             del response
+            if self._accepts.budget <= 0:
+                self._accepts.replace_answered_call()
             if not await sent:
                 raise asyncio.CancelledError
         except grpc.aio.AbortError:

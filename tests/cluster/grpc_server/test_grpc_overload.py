@@ -121,7 +121,7 @@ async def test_a_flood_refuses_neither_other_connections_nor_health_checks_and_a
 
 
 async def test_refusals_have_a_budget_and_the_core_cancels_the_rest_of_a_flood_but_nothing_else(monkeypatch) -> None:
-    limits = {"REFUSALS_AT_ONCE": 20, "REFUSALS_PER_TICK": 0, "MAX_CALLS_IN_CORE": 29, "MAX_S_IN_CORE": 3600}
+    limits = {"REFUSALS_AT_ONCE": 20, "REFUSALS_PER_TICK": 0, "MAX_CALLS_IN_WAVE": 29, "MAX_S_IN_CORE": 3600}
     for name, value in limits.items():
         monkeypatch.setattr(transport, name, value)
     monkeypatch.setattr("tests.support.grpc_servers.SERVICE", "ottla.v1.MessagingService")
@@ -138,10 +138,19 @@ async def test_refusals_have_a_budget_and_the_core_cancels_the_rest_of_a_flood_b
         for name in ("Check", "Acknowledge"):
             assert await channel.unary_unary(f"/ottla.v1.MessagingService/{name}")(b"") == b"ok"
         node.free.set()
-        monkeypatch.setattr(transport, "REFUSALS_PER_TICK", 1)
+        # There is still no budget, but each answer makes room for a call.
         codes = Counter([await call.code() for call in calls])
-        assert (codes[Code.CANCELLED], codes[Code.OK] + codes[Code.UNAVAILABLE]) == (70, 35)
+        assert codes == {Code.CANCELLED: 70, Code.OK: 35}
         assert await publish(b"later") == b"ok"
+
+
+async def test_a_wave_of_calls_that_exceeds_the_queue_of_the_core_is_served(monkeypatch) -> None:
+    for name, value in {"MAX_CALLS_IN_CORE": 2, "OPEN_ACCEPTS": 2, "BURST_EVENTS": 1}.items():
+        monkeypatch.setattr(transport, name, value)
+    async with busy_node(1000) as node:
+        publish = node.method("Publish")
+        assert await publish(b"") == b"ok"
+        assert set(await asyncio.gather(*(publish(b"") for _ in range(200)))) == {b"ok"}
 
 
 async def test_a_node_that_refuses_nothing_takes_calls_without_a_budget(monkeypatch) -> None:
