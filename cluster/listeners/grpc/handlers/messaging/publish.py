@@ -17,12 +17,12 @@ from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelaySe
 from ottla.cluster.messaging.delays.due_time import DueTime
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.publishing.publish_service import PublishService
-from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
+from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishNotConfirmedError, PublishOrder
 from ottla.cluster.security.caller import Caller
 from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.wording import counted
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder
@@ -54,6 +54,8 @@ class PartitionPublish(NamedTuple):
     """The topic's number of partitions; 0 if the client has chosen this partition."""
     due: DueTime | None = None
     """When to deliver the records; None for at once."""
+    has_own_times: bool = False
+    """Whether the client has set a timestamp in the request. Otherwise they are all from this node's clock."""
 
 
 class GrpcPublish:
@@ -89,14 +91,14 @@ class GrpcPublish:
         results: list[Any] = [await outcomes[0]] if len(outcomes) == 1 else await asyncio.gather(*outcomes)
         if errors := [result for result in results if isinstance(result, OttlaError)]:
             # A fatal error takes precedence: the client should not learn of it only after a retry.
-            raise min(errors, key=lambda error: error.retriable)
+            raise min((blame_clocks(error, publishes) for error in errors), key=lambda error: error.retriable)
         return self.answer(publishes, results, began_ns)
 
     def submit(
         self, caller: Caller, publish: PartitionPublish, max_wait_s: float, order: PublishOrder | None = None
     ) -> Outcome:
         """Begin to publish a request's batch for one partition."""
-        topic, partition, _, batch, partitions, due = publish
+        topic, partition, _, batch, partitions, due, _ = publish
         max_wait_s = self.limit_wait(max_wait_s)
         if due is None:
             return self._handler.submit(caller, topic, partition, batch, max_wait_s, order)
@@ -143,6 +145,14 @@ class GrpcPublish:
         self._requests.record_duration(method, duration_ns)
         self._requests.writes.add(duration_ns)
         return response
+
+
+def blame_clocks(error: OttlaError, publishes: Sequence[PartitionPublish]) -> OttlaError:
+    """Return the error for the client. A timestamp that this node has chosen is not the client's fault."""
+    if error.code is not ErrorCode.INVALID_TIMESTAMP or not publishes or publishes[0].has_own_times:
+        return error
+    # Nodes adopt a new time one after another, and a repeated request gets new timestamps.
+    return PublishNotConfirmedError(f"this node and the leader disagree about the time: repeat the request ({error})")
 
 
 def publish_response(publishes: Sequence[PartitionPublish], offsets: Sequence[int]) -> pb.PublishResponse:
@@ -202,6 +212,7 @@ class PublishPacker:
         self._due = due
         self._topics: dict[str, dict[int, tuple[BatchBuilder, list[int]]]] = {}
         self._records = 0
+        self._has_own_times = False
 
     def add(self, request: pb.PublishRequest, partitions: int) -> None:
         """Add the records for a topic with this many partitions. Raises UnknownTopicError and those of `packing`."""
@@ -225,6 +236,8 @@ class PublishPacker:
             builder, positions = builders.get(partition) or builders.setdefault(partition, (BatchBuilder(), []))
             packing.add(builder, record, key, stamp_ms, expiry)
             positions.append(position)
+            if record.timestamp_ms:
+                self._has_own_times = True
         self._records += len(request.records)
 
     def build(self, partitions: int = 0) -> list[PartitionPublish]:
@@ -237,6 +250,7 @@ class PublishPacker:
                 builder.build(producer_id=self._producer_id, producer_epoch=0, base_sequence=0),
                 partitions,
                 self._due,
+                self._has_own_times,
             )
             for topic, builders in self._topics.items()
             for partition, (builder, positions) in builders.items()

@@ -13,6 +13,7 @@ from ottla.cluster.limits.request_bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
     PartitionPublish,
     PublishPacker,
+    blame_clocks,
     check_publish,
     check_request_id,
     is_large,
@@ -25,6 +26,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import PartitionBatches
 from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 
@@ -65,7 +67,10 @@ class GrpcPublishAtomic:
 
         digest = await run_in_cpu_thread(_digest, request) if uses_thread else _digest(request)
         atomic = AtomicRequest(caller, request_id, digest, [publish.topic for publish in request.publishes], pack)
-        receipt = await self._service.publish(atomic, max_wait_of(time_left_s))
+        try:
+            receipt = await self._service.publish(atomic, max_wait_of(time_left_s))
+        except OttlaError as error:
+            raise blame_clocks(error, next(iter(packed.values()), ())) from None
         await pack(receipt.partition_counts)
         records = iter(publish_response(packed[receipt.partition_counts], receipt.offsets).records)
         duration_ns = perf_counter_ns() - began_ns

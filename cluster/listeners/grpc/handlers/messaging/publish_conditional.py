@@ -3,7 +3,12 @@
 from time import perf_counter_ns
 
 from ottla.cluster.listeners.grpc.handlers import packing
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, check_publish, max_wait_of
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import (
+    GrpcPublish,
+    blame_clocks,
+    check_publish,
+    max_wait_of,
+)
 from ottla.cluster.messaging.conditional.conditional_service import ConditionalPublishService
 from ottla.cluster.messaging.reading.cursor import parse_cursor
 from ottla.cluster.security.caller import Caller
@@ -44,7 +49,7 @@ class GrpcPublishConditional:
             caller, first.topic, first.partition, first.batch, cursor, max_wait_s, by_key=by_key
         )
         if isinstance(result, OttlaError):
-            raise result
+            raise blame_clocks(result, [first])
         return pb.PublishConditionalResponse(
             published=self._publish.answer([first], [result], began_ns, "PublishConditional")
         )

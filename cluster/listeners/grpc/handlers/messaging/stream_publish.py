@@ -11,7 +11,7 @@ from time import perf_counter_ns
 
 from ottla.cluster.limits.request_memory import StreamMemory
 from ottla.cluster.listeners.grpc.calls import Stream
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, PartitionPublish
+from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, PartitionPublish, blame_clocks
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import Caller
 from ottla.errors import OttlaError
@@ -150,7 +150,7 @@ class _PublishStream:
                 outcome.add_done_callback(lambda _: self._collect_outcomes(pending))
                 return
             if isinstance(result := outcome.result(), OttlaError):
-                self._finish(pending, result)
+                self._finish(pending, blame_clocks(result, pending.publishes))
                 return
             pending.offsets.append(result)
         response = pb.StreamPublishResponse()
