@@ -141,6 +141,11 @@ class PullService:
         self._timeouts: set[asyncio.Timeout] = set()
         registry.on_close.add(self._end_waits)
 
+    @property
+    def has_groups(self) -> bool:
+        """Whether this node has yet to release the partitions of a pulled group."""
+        return bool(self._groups)
+
     def new_id(self) -> str:
         """Return a new pull_id."""
         return self._registry.new_id()
