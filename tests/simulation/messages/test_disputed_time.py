@@ -24,7 +24,9 @@ async def send(stub, method, cursor, record):
             return "OK"
         request.request_id = "id"
         if method == "StreamPublish":
-            await stub.StreamPublish(iter([pb.StreamPublishRequest(publish=request)])).read()
+            stream = stub.StreamPublish()
+            await stream.write(pb.StreamPublishRequest(publish=request))
+            await stream.read()
         elif method == "PublishConditional":
             await stub.PublishConditional(pb.PublishConditionalRequest(publish=request, cursor=cursor), timeout=20)
         else:
