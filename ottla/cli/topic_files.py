@@ -294,7 +294,7 @@ def _confirm_overwrite(file: Path) -> None:
 async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[str, str] | None) -> "ClusterSnapshot":
     from ottla.client.admin import Admin
     from ottla.client.errors import AuthenticationError, NoBrokerError, TlsError
-    from ottla.client.kafka.client import KafkaClient
+    from ottla.client.kafka.admin import KafkaAdmin
     from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
     from ottla.client.security.client_settings import security_properties
     from ottla.topic_files import kafka_snapshot, ottla_snapshot
@@ -304,7 +304,7 @@ async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[s
     with _progress("reading") as on_progress:
         if kafka_bootstrap:
             try:
-                with closing(KafkaClient(kafka_bootstrap)) as client:
+                with closing(KafkaAdmin(kafka_bootstrap)) as client:
                     return await kafka_snapshot.read_for_export(client, on_progress)
             except (AuthenticationError, NoBrokerError, TlsError) as error:
                 exits.fail(f"{error}\nWith --bootstrap-server, TLS and the login are set in --command-config FILE.")

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from statistics import mode
 
 from ottla.client.errors import ClientError, NoBrokerError
-from ottla.client.kafka.client import KafkaClient
+from ottla.client.kafka.admin import KafkaAdmin
 from ottla.client.kafka.errors import raise_for_code
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import client_quotas
@@ -12,7 +12,6 @@ from ottla.kraft.metadata.acls import ANY, AclFields
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.topic_files.exporting import names_to_probe
 from ottla.topic_files.model import ClusterSnapshot, DescribedTopic, OnProgress, Quotas, no_progress
-from ottla.wire.messages import describe_configs
 from ottla.wire.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
 from ottla.wire.messages.describe_client_quotas import DescribeClientQuotasRequest, DescribeClientQuotasResponse
 from ottla.wire.messages.describe_user_scram_credentials import (
@@ -22,11 +21,11 @@ from ottla.wire.messages.describe_user_scram_credentials import (
 from ottla.wire.messages.metadata import MetadataResponseTopic
 
 TOPICS_PER_REQUEST = 200
-_TOPIC_RESOURCE, _DYNAMIC_TOPIC_CONFIG = 2, 1
-"""The resource type and the source of a topic's own settings, in DescribeConfigs."""
+_DYNAMIC_TOPIC_CONFIG = 1
+"""The source of a topic's own settings, in DescribeConfigs."""
 
 
-async def read_for_export(client: KafkaClient, on_progress: OnProgress = no_progress) -> ClusterSnapshot:
+async def read_for_export(client: KafkaAdmin, on_progress: OnProgress = no_progress) -> ClusterSnapshot:
     """Return all of a cluster but its internal topics. Raises ClientError, also if its ACLs cannot be read."""
     metadata = await client.refresh_metadata()
     if not metadata.brokers:
@@ -58,27 +57,18 @@ async def read_for_export(client: KafkaClient, on_progress: OnProgress = no_prog
 
 
 async def _describe(
-    client: KafkaClient, node: int, topics: Sequence[MetadataResponseTopic]
+    client: KafkaAdmin, node: int, topics: Sequence[MetadataResponseTopic]
 ) -> dict[str, DescribedTopic]:
-    request = describe_configs.DescribeConfigsRequest(
-        resources=tuple(
-            describe_configs.DescribeConfigsResource(
-                resource_type=_TOPIC_RESOURCE, resource_name=topic.name or "", configuration_keys=None
-            )
-            for topic in topics
-        )
-    )
-    response = await client.call(node, request, describe_configs.DescribeConfigsResponse, 2)
-    results = {result.resource_name: result for result in response.results}
+    for topic in topics:
+        raise_for_code(topic.error_code, None, f"topic {topic.name}")
+    configs = await client.topic_configs(node, [topic.name or "" for topic in topics])
     described = {}
     for topic in topics:
         name = topic.name or ""
-        raise_for_code(topic.error_code, None, f"topic {name}")
-        raise_for_code(results[name].error_code, results[name].error_message, f"the settings of topic {name}")
         # Kafka does not have this key, and leaves it to the operating system when records reach the disk.
         own: dict[str, str] = {}
         inherited = {"flush.policy": "os"}
-        for entry in results[name].configs:
+        for entry in configs[name]:
             if entry.value is not None:
                 inherited.pop(entry.name, None)
                 (own if entry.config_source == _DYNAMIC_TOPIC_CONFIG else inherited)[entry.name] = entry.value
@@ -88,7 +78,7 @@ async def _describe(
     return described
 
 
-async def _acls(client: KafkaClient, node: int) -> list[AclFields] | None:
+async def _acls(client: KafkaAdmin, node: int) -> list[AclFields] | None:
     request = DescribeAclsRequest(resource_type_filter=ANY, pattern_type_filter=ANY, operation=ANY, permission_type=ANY)
     response = await client.call(node, request, DescribeAclsResponse, 1)
     if response.error_code == ErrorCode.SECURITY_DISABLED:
@@ -109,9 +99,10 @@ async def _acls(client: KafkaClient, node: int) -> list[AclFields] | None:
     ]
 
 
-async def _quotas(client: KafkaClient, node: int) -> Quotas:
-    response = await client.call(node, DescribeClientQuotasRequest(), DescribeClientQuotasResponse, 0)
-    raise_for_code(response.error_code, response.error_message, "DescribeClientQuotas")
+async def _quotas(client: KafkaAdmin, node: int) -> Quotas:
+    response = await client.ask(
+        node, DescribeClientQuotasRequest(), DescribeClientQuotasResponse, 0, "DescribeClientQuotas"
+    )
     quotas = {}
     for entry in response.entries or ():
         parts = {part.entity_type: part.entity_name for part in entry.entity}
@@ -121,8 +112,7 @@ async def _quotas(client: KafkaClient, node: int) -> Quotas:
     return quotas
 
 
-async def _users(client: KafkaClient, node: int) -> list[str]:
+async def _users(client: KafkaAdmin, node: int) -> list[str]:
     request = DescribeUserScramCredentialsRequest(users=None)
-    response = await client.call(node, request, DescribeUserScramCredentialsResponse, 0)
-    raise_for_code(response.error_code, response.error_message, "DescribeUserScramCredentials")
+    response = await client.ask(node, request, DescribeUserScramCredentialsResponse, 0, "DescribeUserScramCredentials")
     return [result.user for result in response.results]

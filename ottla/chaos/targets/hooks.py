@@ -30,7 +30,7 @@ class HookTarget(RunningTarget):
         self.description = f"the cluster at {kafka}"
 
     async def perform(self, action: Action, node: int) -> None:
-        host = self._admin.addresses[node].rpartition(":")[0]
+        host = self._admin.client.addresses[node].rpartition(":")[0]
         command = self._hooks[action].replace("{node}", str(node)).replace("{host}", shlex.quote(host))
         try:
             result = await run_shell(command, HOOK_TIMEOUT_S)

@@ -98,7 +98,7 @@ class ProcessTarget:
         port = free_base_port(len(self.ids), random.Random())
         nodes = write_configs(self._folder, len(self.ids), port, self._scenario.node_settings)
         self._nodes = {node.node_id: node for node in nodes}
-        self._admin.addresses = {node.node_id: node.kafka for node in nodes}
+        self._admin.client.addresses = {node.node_id: node.kafka for node in nodes}
         advertised = [await self._advertise(node) for node in nodes]
         self.grpc, self.kafka = map(",".join, zip(*advertised, strict=True))
         for node in self.ids:
@@ -138,7 +138,7 @@ class ProcessTarget:
         for process in self._busy:
             process.connection.close()
             await process.exit_code()
-        self._admin.close()
+        self._admin.client.close()
         await self._remove_cluster()
 
     async def _remove_cluster(self) -> None:

@@ -26,8 +26,8 @@ class RunningTarget:
         self.admin: TargetAdmin = self._admin
 
     async def open(self) -> None:
-        brokers = (await self._admin.refresh_metadata(())).brokers
-        self.ids = tuple(sorted(self._admin.addresses))
+        brokers = (await self._admin.client.refresh_metadata(())).brokers
+        self.ids = tuple(sorted(self._admin.client.addresses))
         if not self.is_ottla:
             try:
                 async with asyncio.timeout(REQUEST_TIMEOUT_S), logged_in(address_of(brokers[0])) as listener:
@@ -37,7 +37,7 @@ class RunningTarget:
                 self.is_ottla = False
 
     async def close(self) -> None:
-        self._admin.close()
+        self._admin.client.close()
 
     async def under_replicated_partitions(self) -> set[str]:
         return await self._admin.under_replicated_partitions()

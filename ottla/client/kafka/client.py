@@ -12,7 +12,6 @@ from ottla.client.kafka.listeners import address_of
 from ottla.client.kafka.login import connect_and_log_in, logged_in
 from ottla.client.security.client_config import default_config
 from ottla.wire.errors import WireError
-from ottla.wire.messages import alter_partition_reassignments as reassignments
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from ottla.wire.schema import Request, Response
@@ -111,19 +110,6 @@ class KafkaClient:
         response = await self.call(node, FindCoordinatorRequest(key=key, key_type=key_type), FindCoordinatorResponse, 3)
         raise_for_code(response.error_code, response.error_message, subject)
         return response
-
-    async def alter_reassignment(self, node: int, topic: str, partition: int, replicas: Sequence[int]) -> None:
-        """Ask a broker to start moving a partition to these replicas."""
-        target = reassignments.ReassignablePartition(partition_index=partition, replicas=tuple(replicas))
-        request = reassignments.AlterPartitionReassignmentsRequest(
-            timeout_ms=int(REQUEST_TIMEOUT_S * 1000),
-            topics=(reassignments.ReassignableTopic(name=topic, partitions=(target,)),),
-        )
-        response_type = reassignments.AlterPartitionReassignmentsResponse
-        response = await self.call(node, request, response_type, 0, REQUEST_TIMEOUT_S)
-        raise_for_code(response.error_code, response.error_message, f"{topic}-{partition}")
-        (result,) = response.responses[0].partitions
-        raise_for_code(result.error_code, result.error_message, f"{topic}-{partition}")
 
 
 def metadata_request(topics: Sequence[str] | None) -> MetadataRequest:

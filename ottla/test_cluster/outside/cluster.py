@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError, NoBrokerError
-from ottla.client.kafka.client import KafkaClient
+from ottla.client.kafka.admin import KafkaAdmin
 from ottla.client.kafka.listeners import address_of, grpc_address
 from ottla.client.kafka.login import logged_in
 from ottla.errors import ErrorCode, OttlaError
@@ -90,11 +90,11 @@ class ExternalCluster:
             await self._topics.close()
 
 
-async def _connect(bootstrap: str) -> tuple[KafkaClient, str]:
+async def _connect(bootstrap: str) -> tuple[KafkaAdmin, str]:
     """Connect to the Kafka listeners. A gRPC listener in `bootstrap` reports their addresses; the second value is
     then `bootstrap`, and otherwise "". Raises NoBrokerError.
     """
-    client = KafkaClient(bootstrap)
+    client = KafkaAdmin(bootstrap)
     try:
         await client.refresh_metadata([])
         return client, ""
@@ -108,7 +108,7 @@ async def _connect(bootstrap: str) -> tuple[KafkaClient, str]:
     addresses = [node.kafka_address for node in nodes if node.kafka_address]
     if not addresses:
         raise NoBrokerError(f"the nodes at {bootstrap} have no Kafka listener, which is required")
-    return KafkaClient(",".join(addresses)), bootstrap
+    return KafkaAdmin(",".join(addresses)), bootstrap
 
 
 async def _grpc_listeners(brokers: Sequence[MetadataResponseBroker]) -> str:

@@ -3,17 +3,16 @@
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from concurrent.futures import Future
-from typing import Any, TypeVar
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 import confluent_kafka
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer
-from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-defined]
 
 from ottla.client.errors import ClientError, NoBrokerError, NoPartitionError
 from ottla.client.json_records import JsonRecord
-from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaClient
+from ottla.client.kafka.admin import LATEST, KafkaAdmin
+from ottla.client.kafka.client import REQUEST_TIMEOUT_S
 from ottla.client.kafka.errors import broker_error, raise_for_code, retry_while_unavailable
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.errors import ErrorCode
@@ -22,8 +21,6 @@ from ottla.test_cluster.nodes import PartitionInfo
 from ottla.test_cluster.outside.nodes import partition_states
 from ottla.test_cluster.topics import too_few
 
-EARLIEST: OffsetSpec = OffsetSpec.earliest()  # type: ignore[no-untyped-call]
-LATEST: OffsetSpec = OffsetSpec.latest()  # type: ignore[no-untyped-call]
 POLL_S = 0.02
 MAX_POLL_RECORDS = 10_000
 PRODUCER = {
@@ -45,16 +42,6 @@ CONSUMER = {
     "fetch.wait.max.ms": 100,
 }
 
-T = TypeVar("T")
-
-
-async def completed(call: "Future[T]", subject: str) -> T:
-    """Return the result of an AdminClient's call. Raises BrokerError or NoBrokerError, which name the subject."""
-    try:
-        return await asyncio.wrap_future(call)
-    except KafkaException as error:
-        raise refusal(error.args[0], subject) from None
-
 
 def refusal(error: KafkaError, subject: str) -> ClientError:
     """Return BrokerError for an error of a broker, and NoBrokerError for one of librdkafka itself."""
@@ -66,11 +53,10 @@ def refusal(error: KafkaError, subject: str) -> ClientError:
 class Partitions:
     """Sends and reads records. Raises BrokerError if a broker refuses a request."""
 
-    def __init__(
-        self, client: KafkaClient, admin: AdminClient, settings: Mapping[str, str | int | float | bool]
-    ) -> None:
-        self._client = client
+    def __init__(self, admin: KafkaAdmin) -> None:
         self._admin = admin
+        # Calls raise their errors, so librdkafka does not print them, too.
+        settings = {**admin.librdkafka_settings(), "socket.timeout.ms": int(REQUEST_TIMEOUT_S * 1000), "log_level": 0}
         self._settings = settings
         """The settings that all librdkafka clients share, such as the bootstrap addresses."""
         self._producer = Producer({**settings, **PRODUCER})
@@ -85,27 +71,16 @@ class Partitions:
         """Return the partitions of topics. All of the topics must exist."""
 
         async def attempt() -> dict[TopicPartition, PartitionInfo]:
-            metadata = await self._client.refresh_metadata(topics)
+            metadata = await self._admin.refresh_metadata(topics)
             for topic in metadata.topics:
                 raise_for_code(topic.error_code, None, f"topic {topic.name}")
             return partition_states(metadata)
 
         return await retry_while_unavailable(attempt)
 
-    async def known(self, topics: Collection[str]) -> dict[TopicPartition, PartitionInfo]:
-        """Return the partitions of those topics that exist."""
-        return partition_states(await self._client.refresh_metadata(sorted(topics)))
-
-    async def offsets(self, partitions: Iterable[TopicPartition], spec: OffsetSpec) -> dict[TopicPartition, int]:
-        """Return the earliest or latest offsets of partitions."""
-        specs = {confluent_kafka.TopicPartition(*partition): spec for partition in partitions}
-        calls = self._admin.list_offsets(specs) if specs else {}
-        return {
-            TopicPartition(partition.topic, partition.partition): (
-                await completed(call, f"{partition.topic}-{partition.partition}")
-            ).offset
-            for partition, call in calls.items()
-        }
+    async def _ends(self, topic: str) -> dict[TopicPartition, int]:
+        partitions = await self.of([topic])
+        return await self._admin.offsets({key: state.leader for key, state in partitions.items()}, LATEST)
 
     async def send(self, records: Iterable[JsonRecord]) -> None:
         """Send records, and wait until all in-sync replicas have them.
@@ -156,7 +131,7 @@ class Partitions:
         try:
             for partition in assignment:
                 await _find_leader(consumer, partition)
-            latest = await retry_while_unavailable(lambda: self.offsets(partitions, LATEST))
+            latest = await retry_while_unavailable(lambda: self._ends(topic))
             ends = {topic_partition.partition: end for topic_partition, end in latest.items()}
             unfinished = {partition for partition, end in ends.items() if end}
             consumer.assign(assignment)

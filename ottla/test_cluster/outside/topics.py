@@ -2,24 +2,18 @@
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
-from concurrent.futures import wait
 from contextlib import suppress
 
-import confluent_kafka
-from confluent_kafka import ElectionType, KafkaError
-from confluent_kafka.admin import AdminClient
-from confluent_kafka.cimpl import NewTopic
-
-from ottla.client.errors import NoBrokerError
+from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.group_description import GroupDescription
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.json_records import JsonRecord
-from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaClient
+from ottla.client.kafka.admin import KafkaAdmin
 from ottla.client.kafka.errors import retry_while_unavailable
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.test_cluster.outside.groups import Groups
+from ottla.test_cluster.outside.groups import describe_group
 from ottla.test_cluster.outside.nodes import partition_states
-from ottla.test_cluster.outside.partitions import Partitions, completed, refusal
+from ottla.test_cluster.outside.partitions import Partitions
 from ottla.test_cluster.topics import DIAGNOSIS_S
 from ottla.test_cluster.waiting import ConditionWait
 
@@ -29,35 +23,33 @@ PROPAGATION_TIMEOUT_S = 10.0
 class OutsideTopics:
     """A TopicClient that uses the Kafka protocol. It deletes the topics that it created at the end."""
 
-    def __init__(self, client: KafkaClient) -> None:
+    def __init__(self, admin: KafkaAdmin) -> None:
         """Take over a client that knows the addresses of the brokers."""
-        # Calls raise their errors, so librdkafka does not print them, too.
-        settings: dict[str, str | int | float | bool] = {
-            **client.librdkafka_settings(),
-            "socket.timeout.ms": int(REQUEST_TIMEOUT_S * 1000),
-            "log_level": 0,
-        }
-        self._client = client
-        self._admin = AdminClient(settings)
-        self._partitions = Partitions(client, self._admin, settings)
-        self._groups = Groups(self._admin, self._partitions)
+        self._admin = admin
+        self._partitions = Partitions(admin)
         self._created: set[str] = set()
 
     async def close(self) -> None:
         """Delete the topics that were created here."""
         # If the cluster has been stopped meanwhile, there is nothing left to delete.
         with suppress(NoBrokerError):
-            if self._created:
-                await self._client.refresh_metadata([])
-                await asyncio.to_thread(wait, self._admin.delete_topics(sorted(self._created)).values())
-        self._client.close()
+            for topic in sorted(self._created):
+                # The program may have deleted it, or may lack the right to.
+                with suppress(BrokerError):
+                    await self._admin.delete_topic(await self._controller(), topic)
+        self._admin.close()
         await self._partitions.close()
-        await asyncio.to_thread(self._admin.__exit__, None, None, None)
+
+    async def _controller(self) -> int:
+        return (await self._admin.refresh_metadata([])).controller_id
 
     async def create_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> None:
         """Create a topic, and wait until every broker knows it and its leaders."""
-        topic = NewTopic(name, partitions, replicas, config=dict(configs))
-        await retry_while_unavailable(lambda: completed(self._admin.create_topics([topic])[name], f"topic {name}"))
+
+        async def attempt() -> None:
+            await self._admin.create_topic(await self._controller(), name, partitions, replicas, configs)
+
+        await retry_while_unavailable(attempt)
         self._created.add(name)
         waiting = ConditionWait(f"every broker knows topic {name}", PROPAGATION_TIMEOUT_S)
         while not waiting.over:
@@ -66,8 +58,8 @@ class OutsideTopics:
 
     async def _stale_broker(self, topic: str) -> str:
         """Name a broker that does not know a topic or its leaders yet, and would refuse requests for it."""
-        for broker in (await self._client.refresh_metadata([])).brokers:
-            known = partition_states(await self._client.metadata(broker.node_id, [topic]))
+        for broker in (await self._admin.refresh_metadata([])).brokers:
+            known = partition_states(await self._admin.metadata(broker.node_id, [topic]))
             if not known or any(state.leader < 0 for state in known.values()):
                 return f"broker {broker.node_id} does not"
         return ""
@@ -82,7 +74,7 @@ class OutsideTopics:
 
     async def group(self, group_id: str) -> GroupDescription | None:
         """Describe a group. Returns None when it does not exist."""
-        return await self._groups.facts(group_id)
+        return await retry_while_unavailable(lambda: describe_group(self._admin, group_id))
 
     async def diagnosis(
         self,
@@ -96,11 +88,6 @@ class OutsideTopics:
 
     async def move_leader(self, topic_partition: TopicPartition, node: int, replicas: Collection[int]) -> None:
         """Make a replica the preferred leader and elect it."""
-        subject = f"{topic_partition.topic}-{topic_partition.partition}"
-        controller = (await self._client.refresh_metadata([])).controller_id
-        order = (node, *(replica for replica in replicas if replica != node))
-        await self._client.alter_reassignment(controller, topic_partition.topic, topic_partition.partition, order)
-        election = self._admin.elect_leaders(ElectionType.PREFERRED, [confluent_kafka.TopicPartition(*topic_partition)])
-        for failure in (await completed(election, subject)).values():
-            if failure is not None and failure.args[0].code() != KafkaError.ELECTION_NOT_NEEDED:
-                raise refusal(failure.args[0], subject)
+        controller, order = await self._controller(), (node, *(replica for replica in replicas if replica != node))
+        await self._admin.reassign(controller, *topic_partition, order)
+        await self._admin.elect_preferred_leader(controller, *topic_partition)

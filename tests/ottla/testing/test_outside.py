@@ -14,7 +14,7 @@ from ottla.client.records import ConsumerRecord
 from ottla.test_cluster.cluster import Cluster
 from ottla.test_cluster.nodes import FaultUnavailableError
 from ottla.test_cluster.outside.cluster import ExternalCluster
-from ottla.test_cluster.outside.groups import Groups
+from ottla.test_cluster.outside.topics import OutsideTopics
 from tests.compat.clients.programs import java
 
 pytestmark = pytest.mark.level("nightly")
@@ -219,7 +219,7 @@ def test_in_a_program_a_fault_is_an_error_and_no_topic_stays(running: Cluster, t
 
 def test_the_lag_is_unknown_while_a_partition_has_no_leader(running: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     leaderless = PartitionDescription(ottla.TopicPartition("orders", 0), 5, -1, start=-1, end=-1, leader=-1)
-    monkeypatch.setattr(Groups, "facts", AsyncMock(return_value=Mock(partitions=[leaderless])))
+    monkeypatch.setattr(OutsideTopics, "group", AsyncMock(return_value=Mock(partitions=[leaderless])))
     with ExternalCluster(running.kafka) as cluster:
         assert cluster.lag("billing") == -1
 
