@@ -13,20 +13,16 @@ if TYPE_CHECKING:
 
 
 class ListenerSecurity:
-    """Says how a listener encrypts its connections and identifies its clients. By default it does neither."""
+    """Says how a listener encrypts its connections and identifies its clients."""
 
     def __init__(
-        self,
-        protocol: SecurityProtocol = SecurityProtocol.PLAINTEXT,
-        tls: "ListenerTls | None" = None,
-        sasl: SaslSettings | None = None,
-        gate: ConnectionGate | None = None,
+        self, protocol: SecurityProtocol, tls: "ListenerTls | None", sasl: SaslSettings, gate: ConnectionGate
     ) -> None:
         assert protocol.uses_tls == (tls is not None)
         self.protocol = protocol
         self.tls = tls
-        self.sasl = sasl or SaslSettings(())
-        self.gate = gate or ConnectionGate()
+        self.sasl = sasl
+        self.gate = gate
         self.authenticator: Authenticator | None = None
         """Set on a node with security once its broker exists. Until then a SASL listener accepts no login."""
 

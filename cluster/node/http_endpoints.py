@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from ottla.cluster.console.history.call_metrics import ConsoleCallMetrics
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.limits.body_budget import BodyBudget
+from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
@@ -78,7 +79,7 @@ class HttpEndpoints:
         """Serve until cancelled. Requests may use the host names of the `advertised` endpoints."""
         names = [endpoint.host for endpoint in advertised.values()]
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
-        site = HttpRouter(hosts, self._pages, self._calls, self._origins, self._logins, self.console, self._read)
+        site = HttpRouter(hosts, self._pages, self._origins, self._logins, self._calls, self.console, self._read)
         if self._config.console_enable:
             for listener in self.listeners:
                 scheme = "https" if listener.security.protocol.uses_tls else "http"
@@ -111,7 +112,12 @@ class HttpEndpoints:
         self.console.observe_node(broker, kafka, metrics)
         self._pages |= guarded_pages(pages, broker.authorizer)
         publish = GrpcPublish(
-            broker.messaging.publish, broker.clock, self.counters.requests, broker.messaging.delays, lease=broker.lease
+            broker.messaging.publish,
+            broker.clock,
+            self.counters.requests,
+            broker.messaging.delays,
+            RequestMemory(),
+            broker.lease,
         )
         atomic = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, self.counters.requests, broker.lease)
         # Idle workers leave half of the calls to the others.

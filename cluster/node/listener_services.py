@@ -40,7 +40,7 @@ def grpc_services(
     requests: RequestDurations,
     log_dir: LogDirService,
     memory: RequestMemory,
-    streams: StreamLimiter | None = None,
+    streams: StreamLimiter,
 ) -> GrpcServices:
     """Create the gRPC services of a broker for one listener."""
     errors, unsent = PartitionErrors(broker.metadata, listener), SendBudget.of(broker.config.for_listener(listener))
@@ -70,7 +70,7 @@ def grpc_services(
         publish,
         GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests, broker.lease),
         GrpcPublishConditional(publish, broker.messaging.conditional),
-        GrpcPull(broker.messaging.pulls, admin, authorizer, traffic, streams.waiting_pulls if streams else None),
+        GrpcPull(broker.messaging.pulls, admin, authorizer, traffic, streams.waiting_pulls),
         GrpcConsume(broker.messaging.deliveries, admin, authorizer, traffic, unsent),
         GrpcRead(broker.messaging.reads, admin, authorizer, broker.quotas, traffic),
         unsent,

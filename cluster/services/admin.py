@@ -50,7 +50,7 @@ class AdminService(MetadataView):
         static: Mapping[str, str],
         follower: MetadataFollower,
         advertised_metadata: AdvertisedMetadata,
-        quotas: ClientQuotas | None = None,
+        quotas: ClientQuotas,
         *,
         authorizer: Authorizer,
         check_store: Callable[[str], Awaitable[None]],
@@ -79,7 +79,7 @@ class AdminService(MetadataView):
         if not is_broker(caller):
             self._authorize_internal_topics(caller, request)
             await self.confirm_acls(max_wait_s(time_left_s))
-            if self._quotas is not None and not self._quotas.is_empty:
+            if not self._quotas.is_empty:
                 self._quotas.take_mutations(caller, self._mutations(request), may_refuse=quota_may_refuse)
         if isinstance(request, AlterConfigs):
             await self._check_backup_settings(caller, request)

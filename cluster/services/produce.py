@@ -104,11 +104,11 @@ def merge_rejected(results: list[Produced], refused: Mapping[int, Produced]) -> 
 class ProduceService:
     """Appends records to partitions that this broker leads, and waits until they are committed."""
 
-    def __init__(self, partitions: ServedPartitions, clock: Clock, traffic: TrafficCounters | None = None) -> None:
+    def __init__(self, partitions: ServedPartitions, clock: Clock, traffic: TrafficCounters) -> None:
         self.on_refusal: Callbacks[OttlaError] = Callbacks()
         """Runs with the error when a partition's batches are not appended."""
         self.slow_requests = SlowRequestLog()
-        self.traffic = traffic or TrafficCounters()
+        self.traffic = traffic
         self._failed_batches = FailedBatches()
         self._partitions = partitions
         self._clock = clock

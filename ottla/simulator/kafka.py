@@ -54,7 +54,9 @@ class SimKafkaListener(KafkaServer):
     """Serves the connections that `SimChannels` opens."""
 
     def __init__(self, broker: Broker, advertised: dict[str, Endpoint]) -> None:
-        super().__init__(advertised[KAFKA], KafkaLimits.of(broker.config, divide_memory(None, 0, ())))
+        super().__init__(
+            advertised[KAFKA], KafkaLimits.of(broker.config, divide_memory(None, 0, ())), RequestDurations()
+        )
         self._broker = broker
         self._services = kafka_services(broker, broker.environment, advertised, RequestDurations())
 

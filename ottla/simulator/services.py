@@ -10,6 +10,7 @@ import grpc.aio
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.grpc_server.method_handlers import find_handler
 from ottla.cluster.limits.request_memory import RequestMemory
+from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
@@ -96,10 +97,10 @@ class SimServices:
 
     def __init__(self, broker: Broker, disk: Disk) -> None:
         log_dir = LogDirService(broker.config.log_dir, broker.replicas, disk, broker.repairs, broker.scrub)
-        memory = RequestMemory()
+        memory, streams = RequestMemory(), StreamLimiter()
         # Simulated gRPC clients use the peer address.
-        services = grpc_services(broker, PEER, RequestDurations(), log_dir, memory)
-        dispatcher = Dispatcher(broker.authorizer, broker.quotas, memory)
+        services = grpc_services(broker, PEER, RequestDurations(), log_dir, memory, streams)
+        dispatcher = Dispatcher(broker.authorizer, broker.quotas, memory, streams)
         self._handlers = rpc_handlers(services, dispatcher, AnonymousLogins(PEER))
 
     async def answer(self, call: SimCall) -> None:

@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 
 from kio.serial import entity_reader, entity_writer
 
-from ottla.cluster.counters import RequestDurations
+from ottla.cluster.client_traffic import ClientTraffic
+from ottla.cluster.counters import RequestDurations, TrafficCounters
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
 from ottla.cluster.groups.records.group_record import (
@@ -191,10 +192,10 @@ def _dispatcher() -> ApiDispatcher:
 
         key, entry = api(kind, answer)
         apis[key] = entry
-    handler = ProduceService(Served(_nothing_here), SetClock())
+    handler = ProduceService(Served(_nothing_here), SetClock(), TrafficCounters())
     quotas = ClientQuotas(MetadataCache(), SetClock())
     fetch = KafkaFetch(
-        FetchService(Served(_nothing_here)),
+        FetchService(Served(_nothing_here), TrafficCounters()),
         FetchSessions(random.Random(1), SetClock()),
         MetadataCache(),
         Racks(1, MetadataCache(), {}),
@@ -203,7 +204,7 @@ def _dispatcher() -> ApiDispatcher:
     )
     nobody: Any = SimpleNamespace(connection_lost=None, transaction=lambda *_, **__: None)
     produce_api = KafkaProduce(handler, MetadataCache(), quotas, nobody, RequestDurations())
-    return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody, lambda: 0)
+    return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody, lambda: 0, ClientTraffic())
 
 
 @cache

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
 from ottla.cluster.services.subscriptions import FetchSubscriptions
@@ -40,7 +41,7 @@ async def test_an_offset_of_the_successor_is_not_out_of_range(read: Read) -> Non
         old, new = (node_id for node_id in cluster.ids if node_id != controller)
         await cluster.move_to(old, new, controller)
         await cluster.write("early")
-        service = FetchService(cluster.leader(TOPIC).partitions)
+        service = FetchService(cluster.leader(TOPIC).partitions, TrafficCounters())
         cluster.split(old, controller)
         cluster.split(old, new)
         await cluster.change_assignment(new, controller)
@@ -55,7 +56,7 @@ async def test_the_current_leader_asks_the_controller_only_about_offsets_beyond_
         await cluster.write("deleted")
         leader, loop = cluster.leader(TOPIC), asyncio.get_running_loop()
         assert (await leader.delete_records.delete(ANYBODY, TOPIC, 0, 1)).error is None
-        service, start_s = FetchService(leader.partitions), loop.time()
+        service, start_s = FetchService(leader.partitions, TrafficCounters()), loop.time()
         assert isinstance((await read(service, 0)).error, OffsetOutOfRangeError)
         assert (await read(service, 1)).error is None
         assert loop.time() == start_s

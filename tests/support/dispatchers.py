@@ -26,4 +26,4 @@ def stream_of(method: str, context: Any) -> Stream[Any, Any]:
 
 def open_dispatcher() -> Dispatcher:
     """Return a dispatcher without ACLs and quotas."""
-    return Dispatcher(AllowAll(), NO_QUOTAS, RequestMemory())
+    return Dispatcher(AllowAll(), NO_QUOTAS, RequestMemory(), StreamLimiter())

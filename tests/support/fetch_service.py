@@ -1,5 +1,6 @@
 """A fetch service over partitions with records."""
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchPosition, FetchService
@@ -19,7 +20,7 @@ def leading(index: int = 0, *sizes: int) -> Partition:
 
 
 def handler(*partitions: Partition) -> FetchService:
-    return FetchService(Served(lookup(*partitions)))
+    return FetchService(Served(lookup(*partitions)), TrafficCounters())
 
 
 def lookup(*partitions: Partition):  # type: ignore[no-untyped-def]

@@ -5,20 +5,18 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from typing import ClassVar
 
-from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.health import LivePage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpRouter
-from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.dispatchers import NO_QUOTAS
+from tests.support.listeners import http_listener
 from tests.support.timeouts import LIMIT_S
 
 PUBLISH = "/ottla.v1.MessagingService/Publish"
@@ -95,15 +93,15 @@ def serve_with(calls: ConnectCalls, call: UnaryCall) -> None:
     calls.serve_calls(dict.fromkeys(METHODS, call), AllowAll(), NO_QUOTAS)
 
 
-def with_listener(
-    use: Use, *, opened: bool = True, origins: AllowedOrigins | None = None, unsent: SendBudget | None = None
-) -> None:
+def with_listener(use: Use, *, opened: bool = True, origins=None, unsent=None, bodies=None) -> None:
     async def run() -> None:
-        listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0), unsent=unsent)
+        listener = http_listener("WEB", unsent=unsent, bodies=bodies)
         calls, publisher = ConnectCalls(), Publisher()
         if opened:
             serve_with(calls, UnaryCall(publisher.publish))
-        site = HttpRouter(AllowedHosts([]), {"/livez": LivePage()}, calls, origins)
+        site = HttpRouter(
+            AllowedHosts([]), {"/livez": LivePage()}, origins or AllowedOrigins([]), logins=None, calls=calls
+        )
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.run(site))
             await listener.opened.wait()

@@ -7,7 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
 
-from ottla.cluster.counters import RequestDurations
+from ottla.cluster.client_traffic import ClientTraffic
+from ottla.cluster.counters import RequestDurations, TrafficCounters
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
@@ -20,7 +21,6 @@ from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
-from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import QuotaEntity
@@ -31,6 +31,7 @@ from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tests.cluster.served import Served
 from tests.support.clocks import LoopSetClock, SetClock
+from tests.support.listeners import kafka_listener
 from tests.support.timeouts import LIMIT_S
 
 LENGTH = struct.Struct(">i")
@@ -78,12 +79,12 @@ async def with_listener(
     async def at_once(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
         return HeartbeatResponse()
 
-    handler = ProduceService(Served(lookup), SetClock())
+    handler = ProduceService(Served(lookup), SetClock(), TrafficCounters())
     metadata = MetadataCache(MetadataImage(quotas=limits_of_clients or {}))
     quotas = ClientQuotas(metadata, quota_clock or LoopSetClock())
-    listener = KafkaListener(Endpoint("KAFKA", "127.0.0.1", 0), limits or KafkaLimits())
+    listener = kafka_listener(limits)
     fetch = KafkaFetch(
-        FetchService(Served(lookup)),
+        FetchService(Served(lookup), TrafficCounters()),
         FetchSessions(random.Random(1), SetClock()),
         metadata,
         Racks(1, metadata, {}),
@@ -91,12 +92,13 @@ async def with_listener(
         listener.unsent,
     )
     dispatcher = ApiDispatcher(
-        KafkaProduce(handler, metadata, quotas, None, RequestDurations()),  # type: ignore[arg-type]
+        KafkaProduce(handler, metadata, quotas, None, RequestDurations()),
         fetch,
         dict([api(HeartbeatRequest, answer or at_once), *others]),
         metadata,
-        SimpleNamespace(connection_lost=connection_lost),  # type: ignore[arg-type]
+        SimpleNamespace(connection_lost=connection_lost),
         lambda: 0,
+        ClientTraffic(),
     )
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.run(dispatcher))

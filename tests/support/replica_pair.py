@@ -5,6 +5,7 @@ import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
+from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.peers.network import Peer, PeerStream
 from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -56,7 +57,7 @@ class Pair:
         self.streams += 1
         self.pipes = there, here = pipes()
         self.led.partitions = {each.identity: each for each in self.leaders}
-        session = LeaderSession(there, self.led, SetClock(), self.leading)
+        session = LeaderSession(there, self.led, SetClock(), self.leading, Pace())
         serving = asyncio.get_running_loop().create_task(session.serve_follower())
         try:
             yield here

@@ -6,12 +6,11 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 from unittest.mock import Mock
 
+from ottla.cluster.client_traffic import ClientTraffic
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.request import Client, api
-from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
-from ottla.cluster.listeners.listener_security import ListenerSecurity
+from ottla.cluster.listeners.kafka.server import KafkaLimits
 from ottla.cluster.security.authentication.settings import SaslSettings
-from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.wire.api_versions import MESSAGES
 from ottla.wire.codec import decode, encode
@@ -21,6 +20,7 @@ from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest, SaslHandsha
 from ottla.wire.schema import Request, Response
 from tests.cluster.security.authentication.logins_lab import LoginsLab
 from tests.support.kafka_connection import LENGTH, framed
+from tests.support.listeners import kafka_listener, without_tls
 from tests.support.timeouts import LIMIT_S
 
 R = TypeVar("R", bound=Response)
@@ -66,16 +66,18 @@ class SaslLab(LoginsLab):
 
     def __init__(self, settings: SaslSettings, limits: KafkaLimits) -> None:
         super().__init__(settings)
-        security = ListenerSecurity(SecurityProtocol.SASL_PLAINTEXT, None, settings)
+        security = without_tls(SecurityProtocol.SASL_PLAINTEXT, settings)
         security.authenticator = self.authenticator
-        self.listener = KafkaListener(Endpoint("KAFKA", "127.0.0.1", 0), limits, None, security)
+        self.listener = kafka_listener(limits, security=security)
         self.served: list[str] = []
         self.wires: list[Wire] = []
         self.handlers: Any = Mock()
         kinds: Any = {each.API_KEY: each for each in Request.__subclasses__()}
         apis = dict(api(kinds.get(key, HeartbeatRequest), Mock()) for key in MESSAGES)
         apis |= dict([api(HeartbeatRequest, self._heartbeat)])
-        self.dispatcher = ApiDispatcher(self.handlers, self.handlers, apis, self.metadata, self.handlers, lambda: 0)
+        self.dispatcher = ApiDispatcher(
+            self.handlers, self.handlers, apis, self.metadata, self.handlers, lambda: 0, ClientTraffic()
+        )
 
     async def _heartbeat(self, client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
         self.served.append(client.caller.principal)

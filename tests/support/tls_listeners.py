@@ -11,12 +11,12 @@ import uvloop
 
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.cluster.client_traffic import ClientTraffic
-from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
+from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.node_security import NodeSecurity
-from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import load
 from ottla.wire.headers import RequestHeader
+from tests.support.listeners import kafka_listener
 from tests.support.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
@@ -56,7 +56,7 @@ async def kafka(security: ListenerSecurity) -> AsyncIterator[KafkaListener]:
         serve=serve,
         connection_lost=lambda _: None,
     )
-    listener = KafkaListener(Endpoint("KAFKA", HOST, 0), KafkaLimits(), security=security)
+    listener = kafka_listener(security=security)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.run(dispatcher))
         await listener.opened.wait()

@@ -111,10 +111,10 @@ async def choose_server(config: NodeConfig, counters: GrpcQueueCounters) -> Serv
 class GrpcListener:
     """One gRPC listener. `serving` and `stopping` set its health status."""
 
-    def __init__(self, endpoint: Endpoint, new_server: ServerFactory, security: ListenerSecurity | None = None) -> None:
+    def __init__(self, endpoint: Endpoint, new_server: ServerFactory, security: ListenerSecurity) -> None:
         """Bind the port; calls are served after `start`. Raises ListenerError."""
         self.endpoint = endpoint
-        self.security = security or ListenerSecurity()
+        self.security = security
         self._proxy: GrpcProxy | None = None
         if self.security.requires_login or self.security.tls is not None:
             timeout_s = self.security.sasl.login_timeout_ms / 1000 if self.security.protocol.uses_sasl else None

@@ -18,6 +18,7 @@ from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.limits.item_limits import Body
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.limits.shared_limit import SharedLimit
+from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Capacity, Dispatcher
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import METHODS, Method
@@ -85,7 +86,7 @@ class ConnectCalls:
 
     def serve_calls(self, calls: Mapping[str, UnaryCall], authorizer: Authorizer, quotas: ClientQuotas) -> None:
         """Serve the methods that the table marks for HTTP. Raises KeyError if `calls` lacks the name of one."""
-        dispatcher = Dispatcher(authorizer, quotas, self.capacity)
+        dispatcher = Dispatcher(authorizer, quotas, self.capacity, StreamLimiter())
         self._routes = {row.path: _Route(row, calls[row.name], dispatcher) for row in METHODS.values() if row.http}
 
     async def close(self) -> None:

@@ -97,16 +97,15 @@ class HttpRouter:
         self,
         hosts: AllowedHosts,
         pages: Mapping[str, HttpPage],
+        origins: AllowedOrigins,
+        logins: LoginCheck | None,
         calls: MessageCalls | None = None,
-        origins: AllowedOrigins | None = None,
-        logins: LoginCheck | None = None,
         console: WebConsole | None = None,
         read: StreamedCall | None = None,
     ) -> None:
-        """Without `origins`, no web page of another origin may send requests."""
         self._hosts = hosts
         self._logins = logins
-        self._origins = origins or AllowedOrigins([])
+        self._origins = origins
         self._pages = pages
         self._calls = calls
         self._console = console

@@ -28,20 +28,14 @@ BUFFER_BYTES = 16 << 10
 class HttpListener:
     """One HTTP listener. The constructor binds its port; connections are refused until `run`."""
 
-    def __init__(
-        self,
-        endpoint: Endpoint,
-        security: ListenerSecurity | None = None,
-        unsent: SendBudget | None = None,
-        bodies: BodyBudget | None = None,
-    ) -> None:
+    def __init__(self, endpoint: Endpoint, security: ListenerSecurity, unsent: SendBudget, bodies: BodyBudget) -> None:
         """Bind the port. Raises ListenerError."""
         self.endpoint = endpoint
-        self.security = security or ListenerSecurity()
+        self.security = security
         self._listening = ListeningPort(endpoint, self.security)
         self.port = self._listening.number
-        self._budget = bodies or BodyBudget()
-        self._unsent = unsent or SendBudget()
+        self._budget = bodies
+        self._unsent = unsent
         self._connections: dict[HttpConnection, asyncio.WriteTransport] = {}
         self.opened = asyncio.Event()
         """Set when the listener accepts connections."""

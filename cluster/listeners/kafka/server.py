@@ -60,8 +60,8 @@ class KafkaLimits(NamedTuple):
 class KafkaServer:
     """The connections of a Kafka listener and the state that they share, without a listening socket."""
 
-    def __init__(self, endpoint: Endpoint, limits: KafkaLimits, requests: RequestDurations | None = None) -> None:
-        self.requests = requests or RequestDurations()
+    def __init__(self, endpoint: Endpoint, limits: KafkaLimits, requests: RequestDurations) -> None:
+        self.requests = requests
         self.endpoint = endpoint
         self.max_request_bytes = limits.max_request_bytes
         self.scratch = bytearray(SCRATCH_BYTES)
@@ -186,15 +186,11 @@ class KafkaListener(KafkaServer):
     """One Kafka listener. The constructor binds its port; connections are refused until `run`."""
 
     def __init__(
-        self,
-        endpoint: Endpoint,
-        limits: KafkaLimits,
-        requests: RequestDurations | None = None,
-        security: ListenerSecurity | None = None,
+        self, endpoint: Endpoint, limits: KafkaLimits, requests: RequestDurations, security: ListenerSecurity
     ) -> None:
         """Raises ListenerError."""
         super().__init__(endpoint, limits, requests)
-        self.security = security or ListenerSecurity()
+        self.security = security
         self._listening = ListeningPort(endpoint, self.security)
         self.port = self._listening.number
         # Clients that are not logged in get at most half of the memory for requests.

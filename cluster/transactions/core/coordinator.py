@@ -82,8 +82,8 @@ def bumped(producer: ProducerIdAndEpoch) -> ProducerIdAndEpoch:
 class TransactionCoordinator:
     """Implements `CoordinatorStateMachine` for transactions."""
 
-    def __init__(self, counters: TransactionCounters | None = None) -> None:
-        self._counters = counters or TransactionCounters()
+    def __init__(self, counters: TransactionCounters) -> None:
+        self._counters = counters
         self.committed: dict[str, TransactionMetadata] = {}
         self.open: dict[str, TransactionMetadata] = {}
         """Those of `committed` whose transaction is open."""

@@ -9,11 +9,18 @@ from ottla.app.monitoring.metrics_text import metrics_text
 from ottla.cli import exits
 from ottla.cli.handlers.worker_pool import ServedApp
 from ottla.cli.terminal import echo
+from ottla.cluster.limits.body_budget import BodyBudget
+from ottla.cluster.limits.connection_gate import ConnectionGate
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, json
 from ottla.cluster.listeners.http.server import HttpListener
+from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.ports import ListenerError
+from ottla.cluster.security.authentication.settings import SaslSettings
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.common.prometheus import PLAIN
 
 
@@ -76,13 +83,17 @@ class Monitoring:
             wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR),
             logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         )
+        endpoint = Endpoint("HTTP", host or "0.0.0.0", int(port))
+        security = ListenerSecurity(SecurityProtocol.PLAINTEXT, None, SaslSettings(()), ConnectionGate())
         try:
-            self._listener = HttpListener(Endpoint("HTTP", host or "0.0.0.0", int(port)))
+            self._listener = HttpListener(endpoint, security, SendBudget(), BodyBudget())
         except ListenerError as error:
             exits.fail(f"--http {address}: the port is in use, or the address is not this machine's ({error})")
         self._site = HttpRouter(
             _AnyHost(),
             {"/livez": AppLivePage(served), "/readyz": AppReadyPage(served), "/metrics": AppMetricsPage(served)},
+            AllowedOrigins([]),
+            logins=None,
         )
         host = host or "127.0.0.1"
         echo(f"ottla: http://{host}:{self._listener.port} serves /livez, /readyz and /metrics", err=True)

@@ -23,14 +23,14 @@ from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.peer import HttpPeer
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter
-from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.platform import HostPlatform
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.settings.endpoints import Endpoint, listeners
+from ottla.cluster.settings.endpoints import listeners
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import MetadataCache
+from tests.support.listeners import http_listener
 from tests.support.timeouts import LIMIT_S
 
 ALLOWED_ORIGIN = "https://shop.example"
@@ -178,9 +178,9 @@ class SampleConsole:
 @asynccontextmanager
 async def served_site(config: NodeConfig | None = None) -> AsyncIterator[tuple[SiteClients, SampleConsole]]:
     console = SampleConsole(config or NodeConfig())
-    listener = HttpListener(Endpoint("HTTP", "127.0.0.1", 0))
+    listener = http_listener()
     router = HttpRouter(
-        AllowedHosts([]), {"/livez": LivePage()}, origins=AllowedOrigins([ALLOWED_ORIGIN]), console=console
+        AllowedHosts([]), {"/livez": LivePage()}, AllowedOrigins([ALLOWED_ORIGIN]), logins=None, console=console
     )
     clients = SiteClients(listener.port)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:

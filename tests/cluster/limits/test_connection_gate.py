@@ -14,14 +14,13 @@ from ottla.cluster.limits.address_quotas import AddressQuotas
 from ottla.cluster.limits.connection_gate import ConnectionGate
 from ottla.cluster.limits.quota_buckets import BURST_S, ClientQuotas
 from ottla.cluster.listeners.http.router import HttpResponse
-from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.node_security import NodeSecurity
-from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import load
 from ottla.kraft.metadata.client_quotas import CONNECTION_CREATION_RATE, IP, PRODUCER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
 from tests.support.certificates import client_context, new_certificates
+from tests.support.listeners import http_listener, without_tls
 from tests.support.timeouts import LIMIT_S
 from tests.support.tls_listeners import HOST, LOOPS, framed, kafka, secured, until
 
@@ -108,7 +107,7 @@ async def listening(kind: str, security: ListenerSecurity) -> AsyncIterator[tupl
         async with kafka(security) as served:
             yield served.port, framed(b"apple")
         return
-    listener = HttpListener(Endpoint(kind, HOST, 0), security)
+    listener = http_listener(kind, HOST, security)
     site: Any = SimpleNamespace(answer=answer)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.run(site))
@@ -123,7 +122,7 @@ async def listening(kind: str, security: ListenerSecurity) -> AsyncIterator[tupl
 def test_a_connection_above_its_quota_waits_with_its_request_or_is_closed(
     kind: str, uses_tls: bool, loop: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    limits, security, context = Limits({None: 1}), ListenerSecurity(), None
+    limits, security, context = Limits({None: 1}), without_tls(), None
     if uses_tls:
         certs = new_certificates(tmp_path)
         security, context = secured(certs, kind), client_context(certs.ca)

@@ -10,6 +10,7 @@ import pytest
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
+from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     MAX_KEEPALIVES_PER_STEP,
     READ_ONLY_JOIN_S,
@@ -108,7 +109,7 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
     async def run() -> None:
         image = SimpleNamespace(topics_by_name={"t": None})
         node: Any = SimpleNamespace(open=open_one, image=image, refresh_topics=refresh_topics)
-        consume = GrpcConsume(node, node, AllowAll(), TrafficCounters())
+        consume = GrpcConsume(node, node, AllowAll(), TrafficCounters(), SendBudget())
 
         async def hold(client: Any) -> None:
             await consume.serve(ANYBODY, client)

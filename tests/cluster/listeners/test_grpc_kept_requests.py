@@ -65,7 +65,7 @@ async def serve_consume(client: Any) -> None:
     consumer: Any = Idle(Rounds())
     image = SimpleNamespace(topics_by_name={"t": None})
     node: Any = SimpleNamespace(open=lambda *_: consumer, image=image, refresh_topics=AsyncMock())
-    await GrpcConsume(node, node, AllowAll(), TrafficCounters()).serve(ANYBODY, client)
+    await GrpcConsume(node, node, AllowAll(), TrafficCounters(), SendBudget()).serve(ANYBODY, client)
 
 
 def subscribe() -> pb.ConsumeRequest:

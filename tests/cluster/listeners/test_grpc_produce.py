@@ -6,7 +6,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations
+from ottla.cluster.counters import RequestDurations, TrafficCounters
+from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.handlers.log.produce import MAX_IN_FLIGHT, MAX_RECORDS_PER_STEP, GrpcProduce
 from ottla.cluster.replication.partition import Partition
@@ -32,8 +33,10 @@ def lookup(_topic: str, _index: int) -> Partition:
 
 
 def produce() -> GrpcProduce:
-    handler = ProduceService(Served(lookup), SetClock())
-    return GrpcProduce(handler, Mock(), PartitionErrors(MetadataCache(), "GRPC"), SetClock(), RequestDurations())
+    handler = ProduceService(Served(lookup), SetClock(), TrafficCounters())
+    return GrpcProduce(
+        handler, Mock(), PartitionErrors(MetadataCache(), "GRPC"), SetClock(), RequestDurations(), RequestMemory()
+    )
 
 
 async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError], int]:

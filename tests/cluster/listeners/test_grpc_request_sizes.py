@@ -22,6 +22,7 @@ from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
 from ottla.v1 import log_pb2
 from tests.support.dispatchers import NO_QUOTAS, open_dispatcher
 from tests.support.grpc_servers import BOTH_SERVERS
+from tests.support.listeners import without_tls
 from tests.support.timeouts import LIMIT_S
 
 ACK_ID_BYTES = 66
@@ -68,7 +69,7 @@ def padding(size: int) -> bytes:
 @asynccontextmanager
 async def listening(new_server: ServerFactory, **handlers: object) -> AsyncIterator[Any]:
     """Yield a channel that compresses its requests."""
-    listener = GrpcListener(Endpoint("GRPC", "127.0.0.1", 0), new_server)
+    listener = GrpcListener(Endpoint("GRPC", "127.0.0.1", 0), new_server, without_tls())
     services: Any = Mock(messaging=None, __iter__=lambda _: iter([SimpleNamespace(**handlers)]))
     await listener.start(services, open_dispatcher())
     try:

@@ -295,9 +295,7 @@ def test_gzip_is_taken_and_a_bomb_is_not() -> None:
     with_listener(use)
 
 
-def test_bodies_share_a_memory_limit_that_exempts_small_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "BodyBudget", lambda: BodyBudget(limit_bytes=100_000))
-
+def test_bodies_share_a_memory_limit_that_exempts_small_ones() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         publisher.go_on.clear()
         long = HELLO + b" " * 100_000
@@ -310,7 +308,7 @@ def test_bodies_share_a_memory_limit_that_exempts_small_ones(monkeypatch: pytest
         assert (await first.answer())[0] == 200
         assert (await third.call(long))[0] == 200
 
-    with_listener(use)
+    with_listener(use, bodies=BodyBudget(100_000))
 
 
 def test_a_slow_sender_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:

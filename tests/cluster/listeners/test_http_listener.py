@@ -10,10 +10,10 @@ import pytest
 
 from ottla.cluster.listeners.http import connection, response_writer, server
 from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpResponse, HttpRouter, json
-from ottla.cluster.listeners.http.server import HttpListener
-from ottla.cluster.settings.endpoints import Endpoint
 from tests.support.http_responses import answers
+from tests.support.listeners import http_listener
 from tests.support.timeouts import LIMIT_S
 
 GET = b"GET /page?a=1 HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -30,11 +30,11 @@ class Broken:
 
 
 async def with_listener(use: Callable[[int], Awaitable[None]], host: str = "127.0.0.1", **more: HttpPage) -> None:
-    listener = HttpListener(Endpoint("HTTP", host, 0))
+    listener = http_listener("HTTP", host)
     pages: dict[str, HttpPage] = {"/page": Echo(), "/broken": Broken()}
     pages |= {f"/{name}": each for name, each in more.items()}
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.run(HttpRouter(AllowedHosts([]), pages)))
+        serving = tasks.create_task(listener.run(HttpRouter(AllowedHosts([]), pages, AllowedOrigins([]), logins=None)))
         await listener.opened.wait()
         await use(listener.port)
         serving.cancel()

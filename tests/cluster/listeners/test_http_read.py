@@ -17,13 +17,11 @@ from ottla.cluster.listeners.http.json_messages import read_json, read_query
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.read_events import END_EVENT, HttpRead
 from ottla.cluster.listeners.http.router import HttpRouter
-from ottla.cluster.listeners.http.server import HttpListener
-from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.http_calls import HELLO, Client, Publisher, serve_with
+from tests.support.listeners import http_listener, without_tls
 from tests.support.timeouts import LIMIT_S
 
 SHOP = "https://shop.example"
@@ -38,9 +36,9 @@ class Node:
         calls, origins = ConnectCalls(), AllowedOrigins([SHOP])
         serve_with(calls, UnaryCall(Publisher().publish))
         self.unsent = SendBudget(1 << 20)
-        self.listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0), unsent=self.unsent)
-        self.read = HttpRead({"WEB": ListenerSecurity(protocol)}, origins, calls.capacity)
-        self.router = HttpRouter(AllowedHosts([]), {}, calls, origins, read=self.read)
+        self.listener = http_listener("WEB", unsent=self.unsent)
+        self.read = HttpRead({"WEB": without_tls(protocol)}, origins, calls.capacity)
+        self.router = HttpRouter(AllowedHosts([]), {}, origins, logins=None, calls=calls, read=self.read)
         self.requests: list[pb.ReadRequest] = []
         self.ended = asyncio.Event()
 

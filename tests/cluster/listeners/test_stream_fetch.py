@@ -9,6 +9,7 @@ import grpc
 import grpc.aio
 import pytest
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
@@ -84,7 +85,7 @@ class Call:
     async def served(self, by: GrpcFetch | None = None) -> None:
         """Serve the call until the server ends it."""
         fetch = by or GrpcFetch(
-            FetchService(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget()
+            FetchService(Served(self.lookup), TrafficCounters()), PartitionErrors(MetadataCache(), "GRPC"), SendBudget()
         )
         try:
             await serve(fetch, ANYBODY, cast("ClientStream", self))
@@ -207,7 +208,11 @@ def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
 
     async def run() -> list[int]:
         first = Call()
-        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget())
+        fetch = GrpcFetch(
+            FetchService(Served(first.lookup), TrafficCounters()),
+            PartitionErrors(MetadataCache(), "GRPC"),
+            SendBudget(),
+        )
         calls = [first, *(Call() for _ in range(99))]
 
         def heard() -> int:
@@ -263,7 +268,7 @@ def test_the_calls_of_a_connection_that_reads_nothing_stop_at_the_limit() -> Non
     async def run() -> None:
         partition, unsent, calls = leading(0, 500_000), SendBudget(2_000_000), [UnreadCall() for _ in range(20)]
         errors = PartitionErrors(MetadataCache(), "GRPC")
-        fetch = GrpcFetch(FetchService(Served(lambda *_: partition)), errors, unsent)
+        fetch = GrpcFetch(FetchService(Served(lambda *_: partition), TrafficCounters()), errors, unsent)
         async with asyncio.TaskGroup() as tasks:
             for call in calls:
                 call.say("t")

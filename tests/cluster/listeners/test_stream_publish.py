@@ -14,6 +14,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.messaging.publishing.rounds import Outcome
@@ -49,7 +50,7 @@ async def submit_times(requests: int, interval_s: float) -> list[float]:
         return outcome
 
     service: Any = Mock(partitions=AsyncMock(return_value=1), check_size=AsyncMock(), submit=submit)
-    publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()))
+    publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()), RequestMemory())
     await stream_publish.serve(publish, ANYBODY, Mock(read=read, write=write))
     assert offsets == list(range(requests))
     assert publish.memory.held_bytes == 0
@@ -79,7 +80,7 @@ async def writes_of(commits_s: list[float]) -> list[tuple[float, list[int]]]:
         return outcome
 
     service: Any = Mock(partitions=AsyncMock(return_value=1), check_size=AsyncMock(), submit=submit)
-    publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()))
+    publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()), RequestMemory())
     await stream_publish.serve(publish, ANYBODY, stream_of("StreamPublish", stream))
     assert publish.memory.held_bytes == 0
     return [(time_s, [each.published.records[0].offset for each in responses]) for time_s, responses in stream.writes]
@@ -102,7 +103,7 @@ class Publisher:
         self.reads = asyncio.Event()
         self._requests = iter(requests)
         service: Any = Mock(partitions=AsyncMock(return_value=1), check_size=self._check_size, submit=self._submit)
-        publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()))
+        publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()), RequestMemory())
         self.memory = publish.memory
         stream: Any = SimpleNamespace(read=self._read, write=self._write, expect_more=lambda: None)
         self.call = asyncio.create_task(stream_publish.serve(publish, ANYBODY, stream))

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import h11
 import pytest
 
+from ottla.cluster.counters import RequestDurations
 from ottla.cluster.limits.body_budget import FREE_BYTES, BodyBudget
 from ottla.cluster.listeners.http.peer import HttpPeer, HttpPeerError
 from ottla.cluster.listeners.kafka import connection as kafka_connection
@@ -28,7 +29,9 @@ class Sender:
     """A Kafka connection without a socket."""
 
     def __init__(self, listener: KafkaServer | None = None) -> None:
-        self.listener = listener or KafkaServer(Endpoint("KAFKA", "127.0.0.1", 0), KafkaLimits(max_queued_bytes=100))
+        self.listener = listener or KafkaServer(
+            Endpoint("KAFKA", "127.0.0.1", 0), KafkaLimits(max_queued_bytes=100), RequestDurations()
+        )
         self.listener._clock = Mock(now_s=asyncio.get_running_loop().time)
         self.transport = Mock(**{"is_closing.return_value": False})
         self.connection = KafkaConnection(self.listener)

@@ -20,6 +20,7 @@ from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import AllocateProducerIds
 from ottla.kraft.metadata_cache import MetadataCache
 from tests.support.callers import ANYBODY
+from tests.support.dispatchers import NO_QUOTAS
 
 COUNT = 3
 
@@ -41,7 +42,9 @@ class Controller:
 def test_a_starting_node_does_not_report_topics_as_missing() -> None:
     """I9: "no such topic" from an empty image makes clients give up."""
     follower = SimpleNamespace(is_following=False)
-    admin = AdminService(1, None, MetadataCache(), {}, follower, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+    admin = AdminService(
+        1, None, MetadataCache(), {}, follower, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock()
+    )  # type: ignore[arg-type]
     with pytest.raises(NotCaughtUpError) as raised:
         admin.current_image()
     assert raised.value.retriable
@@ -62,7 +65,7 @@ def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> 
     begun: Any = SimpleNamespace(is_following=True)
     nothing: Any = None
     admin = AdminService(
-        1, nothing, MetadataCache(image), {}, begun, nothing, authorizer=AllowAll(), check_store=AsyncMock()
+        1, nothing, MetadataCache(image), {}, begun, nothing, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock()
     )
     assert [admin.config_resources(kind) for kind in kinds] == [["a", "b"], ["m"], []]
     values = {each.key: each.value for each in admin.configs(ANYBODY, ConfigResource(ResourceType.GROUP, "a"))}
@@ -93,5 +96,5 @@ def test_a_config_file_applies_to_its_own_node() -> None:
     key = "auto.create.topics.enable"
     for static, wanted in (({}, True), ({key: "false"}, False)):
         parts: Any = (1, None, MetadataCache(), static, None, None)
-        admin = AdminService(*parts, authorizer=AllowAll(), check_store=AsyncMock())
+        admin = AdminService(*parts, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())
         assert broker_value(admin.own_settings_layers(), key) is wanted

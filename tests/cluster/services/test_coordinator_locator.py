@@ -20,6 +20,7 @@ from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_
 from ottla.simulator.loop import simulate
 from tests.kraft.metadata.lab import Lab
 from tests.support.callers import ANYBODY
+from tests.support.dispatchers import NO_QUOTAS
 
 STATIC = {"offsets.topic.num.partitions": "7", "offsets.topic.segment.bytes": "12345"}
 
@@ -55,7 +56,7 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
 
     async def run() -> None:
         early = StartupTopicCreation(Controller(lab, comes_at), (1, 2, 3), lab)  # type: ignore[arg-type]
-        admin = AdminService(1, early, lab, {}, None, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+        admin = AdminService(1, early, lab, {}, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
         with pytest.raises(CoordinatorNotAvailableError, match="being created"):
             await CoordinatorLocator(admin, lab, NobodyIsSuspected(), AllowAll()).coordinator(ANYBODY, "g")
 
@@ -77,7 +78,7 @@ def test_the_bootstrap_nodes_file_configures_the_offsets_topic() -> None:
 def test_only_the_offsets_topic_has_small_segments_by_default(topic: str, default: int) -> None:
     for lab, size in ((Lab(3), default), (Lab(3, static=STATIC), 12345)):
         early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)  # type: ignore[arg-type]
-        admin = AdminService(1, early, lab, {}, None, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+        admin = AdminService(1, early, lab, {}, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
         simulate(InternalTopic(admin, topic, configs=REQUIRED_SETTINGS[topic]).create())
         assert lab.image.config(topic_resource(topic))["segment.bytes"] == str(size)
 
@@ -86,7 +87,7 @@ def test_only_the_offsets_topic_has_small_segments_by_default(topic: str, defaul
 def test_the_offsets_topic_keeps_markers_only_briefly_by_default(static: dict[str, str], expected: str | None) -> None:
     lab = Lab(3, static=static)
     early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)  # type: ignore[arg-type]
-    admin = AdminService(1, early, lab, static, None, None, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+    admin = AdminService(1, early, lab, static, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
     simulate(InternalTopic(admin, OFFSETS_TOPIC).create())
     assert lab.image.config(topic_resource(OFFSETS_TOPIC)).get("delete.retention.ms") == expected
 

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import (
     NotLeaderOrFollowerError,
     OffsetNotAvailableError,
@@ -91,7 +92,7 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
                 read_in.append(turns)
                 return super().read(caller, request, max_bytes, **how)
 
-        harness = Watched(Served(lambda _, index: partitions[index]))
+        harness = Watched(Served(lambda _, index: partitions[index]), TrafficCounters())
         wanted = [at(0, index) for index in range(count)]
 
         async def other() -> None:
@@ -121,7 +122,7 @@ async def test_a_fetch_sees_a_commit_between_its_read_and_its_wait(count: int) -
     partitions, loop = [leading(index) for index in range(count)], asyncio.get_running_loop()
     loop.call_soon(append, partitions[0], b"x")
     began_s = loop.time()
-    service = FetchService(Served(lambda _, index: partitions[index]))
+    service = FetchService(Served(lambda _, index: partitions[index]), TrafficCounters())
     wanted = [at(0, index) for index in range(count)]
     results = await service.fetch(ANYBODY, wanted, max_wait_s=5.0, min_bytes=1, max_bytes=1000)
     assert (loop.time() - began_s, results[0].next_offset) == (0, 1)
@@ -136,7 +137,7 @@ async def test_a_waiting_fetch_rereads_only_changed_partitions() -> None:
             read.append(request.partition)
             return super().read(caller, request, max_bytes, **how)
 
-    harness = Counting(Served(lookup(*partitions)))
+    harness = Counting(Served(lookup(*partitions)), TrafficCounters())
     loop = asyncio.get_running_loop()
     for turn in (1, 2, 3):
         loop.call_later(0.1 * turn, append, partitions[7], b"x" * 100)

@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import (
     EarlierBatchFailedError,
     InternalTopicError,
@@ -50,7 +51,7 @@ def handler(*partitions: Partition) -> ProduceService:
                 return each
         raise UnknownTopicOrPartitionError(f"there is no {topic}-{index}")
 
-    return ProduceService(Served(lookup), SetClock())
+    return ProduceService(Served(lookup), SetClock(), TrafficCounters())
 
 
 def leading(*, alone: bool = False) -> Partition:
@@ -107,7 +108,7 @@ class LapsingLeader:
         self.partition = replica(1)
         lead(self.partition, leader_epoch, isr=(1,), min_isr=1)
         self._has_lease = True
-        self.produce = ProduceService(Served(self._serve), SetClock())
+        self.produce = ProduceService(Served(self._serve), SetClock(), TrafficCounters())
 
     def _serve(self, _topic: str, _index: int) -> Partition:
         if not self._has_lease:
@@ -241,7 +242,7 @@ async def test_an_append_requests_a_flush(acks: int) -> None:
 
     partition = leading()
     served = Served(lambda _topic, _index: partition)
-    to = ProduceService(served, SetClock())
+    to = ProduceService(served, SetClock(), TrafficCounters())
     send(to, batch(), acks)
     assert served.flushed == [partition]
 

@@ -17,6 +17,7 @@ from ottla.kraft.metadata.replies import CreatedTopic, Done, Reply, TopicsCreate
 from ottla.kraft.metadata.requests import ControllerRequest, CreatePartitions, CreateTopics, ElectLeaders, NewTopic
 from ottla.simulator.loop import simulate
 from tests.support.callers import ANYBODY
+from tests.support.dispatchers import NO_QUOTAS
 
 
 class Controller:
@@ -37,7 +38,7 @@ class Controller:
 def change(request: ControllerRequest) -> tuple[Reply, list[int]]:
     controller = Controller()
     parts: Any = (1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None)
-    admin = AdminService(*parts, authorizer=AllowAll(), check_store=AsyncMock())
+    admin = AdminService(*parts, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())
     return simulate(admin.change(ANYBODY, request, None)), controller.asked
 
 
@@ -81,7 +82,9 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
         other = asyncio.create_task(somebody_else())
         early: Any = NotesTurns()
         nothing: Any = None
-        admin = AdminService(1, early, nothing, {}, nothing, nothing, authorizer=AllowAll(), check_store=AsyncMock())
+        admin = AdminService(
+            1, early, nothing, {}, nothing, nothing, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock()
+        )
         await admin.change(ANYBODY, topics(10 * ITEMS_PER_REQUEST), None)
         other.cancel()
 

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchPosition, FetchService
@@ -19,7 +20,9 @@ class Harness:
         self.partition = leading()
         self.holds = True
         self.woken = 0
-        self.subscriptions = FetchSubscriptions(ANYBODY, FetchService(Served(self._lookup)), self._wake)
+        self.subscriptions = FetchSubscriptions(
+            ANYBODY, FetchService(Served(self._lookup), TrafficCounters()), self._wake
+        )
 
     def _lookup(self, topic: str, index: int) -> Partition:
         if not self.holds:

@@ -15,10 +15,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from ottla.cluster.counters import RequestDurations
 from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.simulator.cluster import SimCluster
@@ -26,6 +24,7 @@ from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC, call
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler, publish_handler
 
 GROUP = "workers"
 PUBLISH_S = 4.0
@@ -94,7 +93,7 @@ class Publisher:
         if not brokers:
             return False
         broker = self._rng.choice(brokers)
-        listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+        listener = publish_handler(broker)
         limit_s = self._rng.choice((0.05, PUBLISH_S))
         work = listener.publish(ANYBODY, request, limit_s)
         try:
@@ -164,9 +163,7 @@ async def look_on(cluster: SimCluster, journal: Journal, broker: Broker) -> list
     """Return the records that a broker sends on a half-closed stream, which cannot acknowledge, until it ends."""
     line: Any = OnlookersLine(cluster.stream("onlooker"), journal)
     line.say(subscribe(100))
-    listener = GrpcConsume(
-        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-    )
+    listener = consume_handler(broker)
     found = []
     async with asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.serve(ANYBODY, line))
@@ -201,9 +198,7 @@ class Worker:
     async def _consume(self, broker: Broker, stop: asyncio.Event) -> None:
         self.at = broker.node_id
         line: Any = Line(self._rng, self._journal)
-        listener = GrpcConsume(
-            broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-        )
+        listener = consume_handler(broker)
         outstanding = self._rng.choice((1, 5, 100))
         line.say(subscribe(outstanding))
         loop = asyncio.get_running_loop()

@@ -10,8 +10,6 @@ from typing import NamedTuple
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import OttlaError
@@ -24,6 +22,7 @@ from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC, call
 from tests.support.callers import ANYBODY
+from tests.support.listeners import publish_handler
 
 CALL_S = 2.0
 IN_ORDER = 3
@@ -62,7 +61,7 @@ def at(wall_ms: int) -> Timestamp:
 
 async def publish_once(broker: Broker, sent: pb.PublishRequest) -> pb.PublishResponse:
     """Publish to one node, without retries. Raises OttlaError."""
-    listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+    listener = publish_handler(broker)
     return await listener.publish(ANYBODY, sent, CALL_S)
 
 

@@ -6,10 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 from unittest.mock import Mock
 
-from ottla.cluster.counters import RequestDurations, TrafficCounters
 from ottla.cluster.limits.shared_limit import SharedLimit
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
 from ottla.simulator.cluster import SimCluster
@@ -18,6 +15,7 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import Line
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler, publish_handler, pull_handler
 from tests.support.small_cluster import SETTLE_S, small_cluster
 
 GROUP, DEADLINE_MS = "workers", 1000
@@ -40,12 +38,11 @@ class Queue:
         return self._rng.choice(self.brokers or self.cluster.brokers())
 
     def _listener(self) -> GrpcPull:
-        broker = self.broker()
-        return GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, TrafficCounters(), self.waiting)
+        return pull_handler(self.broker(), self.waiting)
 
     async def publish(self, *jobs: str, partition: int = 0, key: str | None = None, ttl_ms: int = 0) -> None:
         broker = self.broker()
-        publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+        publisher = publish_handler(broker)
         records = [log_pb2.Record(value_text=job, key=key.encode() if key else None) for job in jobs]
         await publisher.publish(
             ANYBODY, pb.PublishRequest(topic=self.topic, partition=partition, records=records, ttl_ms=ttl_ms), 30
@@ -83,7 +80,7 @@ class Queue:
         line: Any = Line(self._rng, Mock())
         subscription = pb.Subscription(group=options.pop("group", GROUP), topics=[self.topic], text=True, **options)
         line.say(pb.ConsumeRequest(subscribe=subscription))
-        listener = GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters())
+        listener = consume_handler(broker)
         async with asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.serve(ANYBODY, line))
             yield line

@@ -4,8 +4,6 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.replication import leader_session
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2
@@ -13,6 +11,7 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line
 from tests.support.callers import ANYBODY
 from tests.support.consume_stream import TOPIC, consume
+from tests.support.listeners import publish_handler
 from tests.support.small_cluster import small_cluster
 
 
@@ -21,9 +20,7 @@ async def test_a_follower_with_readers_gets_the_high_watermark_without_a_delay(m
     cluster = await small_cluster(1)
     brokers = cluster.brokers()
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
-    publisher = GrpcPublish(
-        brokers[0].messaging.publish, brokers[0].clock, RequestDurations(), brokers[0].messaging.delays
-    )
+    publisher = publish_handler(brokers[0])
     lines = {broker: Line(cluster.stream("client"), Journal()) for broker in brokers}
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
         streams = [tasks.create_task(consume(broker, f"g{broker.node_id}", line)) for broker, line in lines.items()]

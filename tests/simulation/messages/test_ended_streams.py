@@ -10,7 +10,6 @@ from weakref import WeakSet
 import pytest
 
 from ottla.cluster.grpc_server.grpc_departures import until_caller_leaves
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
@@ -21,6 +20,7 @@ from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler
 from tests.support.small_cluster import small_cluster
 
 STREAMS = 3
@@ -50,9 +50,7 @@ async def test_a_cancelled_stream_frees_its_records_without_the_garbage_collecto
     for key in "abc":
         await Publisher(cluster, journal, key).publish(key, 1)
     broker = cluster.brokers()[0]
-    listener = GrpcConsume(
-        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-    )
+    listener = consume_handler(broker)
     made, before = WeakSet[Any](), record_holders()
     for _ in range(STREAMS):
         line: Any = Line(cluster.stream("client"), journal)
@@ -81,9 +79,7 @@ async def test_a_drained_stream_ends_although_a_record_did_not_fit_into_the_last
     for key in string.ascii_letters:
         await Publisher(cluster, journal, key).publish(key, 1)
     broker = cluster.brokers()[0]
-    listener = GrpcConsume(
-        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-    )
+    listener = consume_handler(broker)
     line: Any = Line(cluster.stream("client"), journal)
     request = subscribe(100)
     request.subscribe.max_response_bytes = 200

@@ -7,9 +7,7 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations, TrafficCounters
 from ottla.cluster.listeners.grpc.handlers.messaging import consume
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.messaging.consumers.commit_rounds import ROUND_S
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
@@ -22,7 +20,9 @@ from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import GROUP, Journal, Line
+from tests.simulation.messages.queues import next_records, now_s
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler, publish_handler, pull_handler
 from tests.support.small_cluster import small_cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -36,14 +36,13 @@ class Client:
 
     async def publish(self, count: int) -> None:
         broker = self.cluster.brokers()[0]
-        listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+        listener = publish_handler(broker)
         records = [log_pb2.Record(key_text=f"{number}", value_text="1") for number in range(count)]
         await listener.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
 
     @property
     def _pulls(self) -> GrpcPull:
-        broker = self.cluster.brokers()[0]
-        return GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, TrafficCounters())
+        return pull_handler(self.cluster.brokers()[0])
 
     async def pull(self, wait_ms: int = 1, timeout_s: float | None = None) -> Sequence[pb.ReceivedRecord]:
         request = pb.PullRequest(group=GROUP, topics=[TOPIC], max_wait_ms=wait_ms)
@@ -57,7 +56,7 @@ class Client:
         broker = self.cluster.brokers()[0]
         line: Any = Line(self.cluster.stream("client"), Journal())
         line.say(pb.ConsumeRequest(subscribe=pb.Subscription(group=group, topics=[TOPIC], text=True, **options)))
-        listener = consume.GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters())
+        listener = consume_handler(broker)
         async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.serve(ANYBODY, line))
             yield line
@@ -71,16 +70,6 @@ async def client_with_backlog(count: int) -> AsyncIterator[Client]:
         await client.publish(count)
     yield client
     await client.cluster.stop()
-
-
-async def next_records(line: Line) -> Sequence[pb.ReceivedRecord]:
-    while not (records := (await line.hear()).records):
-        pass
-    return records
-
-
-def now_s() -> float:
-    return asyncio.get_running_loop().time()
 
 
 async def test_single_acknowledgements_do_not_cause_responses_with_single_records() -> None:

@@ -5,14 +5,12 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations, TrafficCounters
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler, publish_handler
 from tests.support.small_cluster import small_cluster
 
 TOPIC = "two-replicas"
@@ -27,7 +25,7 @@ async def test_a_record_of_the_new_leader_is_delivered_at_once() -> None:
     await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
     partition = cluster.brokers()[0].image.topics_by_name[TOPIC].partitions[0]
     (broker,) = (broker for broker in cluster.brokers() if broker.node_id not in partition.replicas)
-    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+    publisher = publish_handler(broker)
     line: Any = Line(cluster.stream("client"), Journal())
     line.say(pb.ConsumeRequest(subscribe=pb.Subscription(group="billing", topics=[TOPIC], text=True)))
 
@@ -40,7 +38,7 @@ async def test_a_record_of_the_new_leader_is_delivered_at_once() -> None:
         return now_s() - published_s
 
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-        consume = GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters())
+        consume = consume_handler(broker)
         serving = tasks.create_task(consume.serve(ANYBODY, line))
         await delivery_s("before")
         cluster.pause(partition.leader)

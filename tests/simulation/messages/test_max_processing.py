@@ -10,10 +10,8 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.listeners.grpc.calls import Stream
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.errors import OttlaError
 from ottla.simulator.cluster import SimCluster
@@ -21,6 +19,7 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
 from tests.support.callers import ANYBODY
 from tests.support.dispatchers import any_slot
+from tests.support.listeners import consume_handler
 from tests.support.small_cluster import small_cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -85,7 +84,7 @@ class Group:
 
         context: Any = SimpleNamespace(read=read, write=client.write, peer=client.peer)
         try:
-            await GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, TrafficCounters()).serve(
+            await consume_handler(broker).serve(
                 ANYBODY, Stream(ANYBODY, context, METHODS["Consume"], quotas, any_slot())
             )
         except OttlaError as error:

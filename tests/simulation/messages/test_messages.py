@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers import consumer_registry
 from ottla.cluster.settings import memory_shares
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
@@ -18,6 +17,7 @@ from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import create_offsets_topic
 from tests.simulation.messages.clients import Journal, Line, Publisher, Worker, look_on, subscribe
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler
 from tests.support.seeds import seeds
 from tests.support.small_cluster import SETTLE_S, small_cluster
 
@@ -111,9 +111,7 @@ async def test_a_killed_node_does_not_wait_for_outstanding_acks() -> None:
     broker = cluster.brokers()[0]
     line: Any = Line(cluster.stream("client"), journal)
     line.say(subscribe(1))
-    listener = GrpcConsume(
-        broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-    )
+    listener = consume_handler(broker)
     serving = asyncio.get_running_loop().create_task(listener.serve(ANYBODY, line))
     while not (await line.hear()).records:
         pass

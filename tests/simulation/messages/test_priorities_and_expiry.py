@@ -6,16 +6,13 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import Journal, Line, subscribe
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler, publish_handler, pull_handler
 from tests.support.small_cluster import small_cluster
 
 pytestmark = pytest.mark.virtual_time
@@ -25,7 +22,7 @@ async def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
     cluster = await small_cluster(1)
     broker = cluster.brokers()[0]
     await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
-    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+    publisher = publish_handler(broker)
     for topic, key, count, ttl_ms in (("urgent", "old", 300, 500), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
         records = [log_pb2.Record(key_text=f"{key} {topic} {number}", value_text="1") for number in range(count)]
         publish = pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms, request_id=key)
@@ -38,11 +35,7 @@ async def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
     request.subscribe.priorities["urgent"] = 1
     line.say(request)
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(
-            GrpcConsume(
-                broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-            ).serve(ANYBODY, line)
-        )
+        serving = tasks.create_task(consume_handler(broker).serve(ANYBODY, line))
         while len(received) < 100:
             for delivered in (await line.hear()).records:
                 received.append(delivered.record.key_text.rpartition(" ")[0])
@@ -59,14 +52,11 @@ async def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters()
     cluster = await small_cluster(1)
     broker = cluster.brokers()[0]
     await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
-    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+    publisher = publish_handler(broker)
     for topic, key, count, ttl_ms in (("urgent", "old", 3, 1), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
         records = [log_pb2.Record(key_text=f"{key} {number}", value_text="1") for number in range(count)]
         await publisher.publish(ANYBODY, pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms), 5.0)
-    pulls, received = (
-        GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
-        list[str](),
-    )
+    pulls, received = (pull_handler(broker), list[str]())
     request = pb.PullRequest(
         group="shop", topics=[TOPIC, "urgent"], max_records=1, priorities={"urgent": 1}, dead_letter_expired=True
     )
@@ -87,7 +77,7 @@ async def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters()
 async def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
     cluster = await small_cluster(1)
     broker = cluster.brokers()[0]
-    publisher = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+    publisher = publish_handler(broker)
     for key, first in [*(("hot", first) for first in range(1, 5000, 100)), ("cold", 1)]:
         records = [log_pb2.Record(key_text=key, value_text=f"{first + number:0500}") for number in range(100)]
         await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
@@ -95,9 +85,7 @@ async def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
     line.say(subscribe(16))
     keys: list[str] = []
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-        consume = GrpcConsume(
-            broker.messaging.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-        )
+        consume = consume_handler(broker)
         serving = tasks.create_task(consume.serve(ANYBODY, line))
         while len(keys) < 2:
             keys += [delivered.record.key_text for delivered in (await line.hear()).records]

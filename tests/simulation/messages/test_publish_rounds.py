@@ -8,8 +8,6 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.coordination.placement import partition_for
-from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.publishing import rounds
 from ottla.cluster.security.caller import THIS_BROKER
@@ -28,6 +26,7 @@ from tests.simulation.messages.known_roles import OTHER, running
 from tests.simulation.messages.readers import stub_of
 from tests.storage.batches import values_of
 from tests.support.callers import ANYBODY
+from tests.support.listeners import publish_handler
 
 TOPIC = "compacted"
 HOUR_MS = 3_600_000
@@ -65,7 +64,7 @@ async def test_an_invalid_a_forbidden_a_cancelled_and_a_repeated_request_leave_t
     leader, broker, _ = sorted(cluster.brokers(), key=lambda broker: broker.node_id != leader_id)
     assert await broker.admin.catch_up()
     assert await leader.admin.catch_up()
-    listener = GrpcPublish(broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays)
+    listener = publish_handler(broker)
 
     async def publish(name: str, user: str = "anna") -> int | ErrorCode:
         record = log_pb2.Record(key_text=None if name == "invalid" else name, value_text=name)
@@ -95,9 +94,7 @@ class Publisher:
         partitions = cluster.brokers()[0].image.topics_by_name[DELAYS_TOPIC if delay_ms else PLAIN_TOPIC].partitions
         self.leader_id = partitions[partition_for(str(DelayTarget(PLAIN_TOPIC, 0)), len(partitions))].leader
         broker = next(broker for broker in cluster.brokers() if broker.node_id != self.leader_id)
-        self._listener = GrpcPublish(
-            broker.messaging.publish, broker.clock, RequestDurations(), broker.messaging.delays
-        )
+        self._listener = publish_handler(broker)
 
     @classmethod
     async def start(cls, delay_ms: int) -> "Publisher":

@@ -8,8 +8,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations, TrafficCounters
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.messaging.consumers import offset_committer
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
@@ -19,6 +17,7 @@ from ottla.simulator.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.callers import ANYBODY
+from tests.support.listeners import publish_handler, pull_handler
 from tests.support.small_cluster import small_cluster
 
 TOPIC, CALLERS = "rounds", 63
@@ -30,14 +29,10 @@ async def listeners_with_backlog() -> AsyncIterator[list[GrpcPull]]:
     cluster = await small_cluster(1)
     brokers = cluster.brokers()
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
-    publisher = GrpcPublish(
-        brokers[0].messaging.publish, brokers[0].clock, RequestDurations(), brokers[0].messaging.delays
-    )
+    publisher = publish_handler(brokers[0])
     records = [log_pb2.Record(value_text="v")] * (4 * CALLERS)
     await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
-    listeners = [
-        GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, TrafficCounters()) for broker in brokers
-    ]
+    listeners = [pull_handler(broker) for broker in brokers]
     await pull(listeners[0])
     yield listeners
     await cluster.stop()

@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
@@ -16,6 +15,7 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import GROUP, Journal, Publisher
 from tests.support.callers import ANYBODY
+from tests.support.listeners import pull_handler
 from tests.support.seeds import seeds
 from tests.support.small_cluster import SETTLE_S, small_cluster
 
@@ -69,9 +69,7 @@ class Script:
             await asyncio.sleep(PAUSE_S)
 
     async def _at(self, broker: Broker, work: Any) -> Any:
-        return await work(
-            GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
-        )
+        return await work(pull_handler(broker))
 
 
 @pytest.mark.parametrize("seed", seeds(5))
@@ -105,11 +103,7 @@ async def test_a_node_with_consumers_stops_soon_after_it_has_lost_its_cluster() 
     await Publisher(cluster, Journal(), "a").publish("a", 1)
     broker, loop = cluster.brokers()[0], asyncio.get_running_loop()
     wanted = pb.PullRequest(group=GROUP, topics=[TOPIC])
-    assert (
-        await GrpcPull(
-            broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic
-        ).pull(ANYBODY, wanted, None)
-    ).records
+    assert (await pull_handler(broker).pull(ANYBODY, wanted, None)).records
     (host,) = (each.node_id for each in cluster.brokers() if each.coordinators.has(GROUP))
     await cluster.kill(*(each for each in cluster.ids if each != host))
     began_s = loop.time()
@@ -124,9 +118,7 @@ async def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
     cluster = await small_cluster(1)
     wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], max_wait_ms=50_000)
     for broker in cluster.brokers():
-        listener = GrpcPull(
-            broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic
-        )
+        listener = pull_handler(broker)
         waiting = asyncio.get_running_loop().create_task(listener.pull(ANYBODY, wanted, None))
         await asyncio.sleep(1)
         assert not waiting.done()
@@ -142,10 +134,7 @@ async def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
 async def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
     cluster = await small_cluster(1)
     await Publisher(cluster, Journal(), "a").publish("a", 1)
-    listeners = [
-        GrpcPull(each.messaging.pulls, each.admin, each.authorizer, each.environment.counters.traffic)
-        for each in cluster.brokers()
-    ]
+    listeners = [pull_handler(each) for each in cluster.brokers()]
     wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], ack_deadline_ms=DEADLINE_MS)
     (first,) = (await listeners[0].pull(ANYBODY, wanted, None)).records
     began_s = asyncio.get_running_loop().time()

@@ -2,9 +2,6 @@
 
 import pytest
 
-from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
-from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2
@@ -12,11 +9,12 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line
 from tests.support.callers import ANYBODY
 from tests.support.consume_stream import DELIVERED, PUBLISHED, TOPIC, VALUE_BYTES, consume
+from tests.support.listeners import publish_handler, pull_handler
 from tests.support.small_cluster import small_cluster
 
 
 async def pull(broker: Broker, group: str) -> int:
-    listener = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    listener = pull_handler(broker)
     request = pb.PullRequest(group=group, topics=[TOPIC], max_records=DELIVERED)
     return len((await listener.pull(ANYBODY, request, None)).records)
 
@@ -30,9 +28,7 @@ async def test_a_record_counts_once_and_only_when_it_is_delivered(call: str) -> 
     brokers = cluster.brokers()
     topic = NewTopic(name=TOPIC, partitions=1, replication_factor=1, configs={"min.insync.replicas": "1"})
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
-    publisher = GrpcPublish(
-        brokers[0].messaging.publish, brokers[0].clock, RequestDurations(), brokers[0].messaging.delays
-    )
+    publisher = publish_handler(brokers[0])
     records = [log_pb2.Record(key_text=f"{number}", value_text=f"{1:0{VALUE_BYTES}}") for number in range(PUBLISHED)]
     await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
     for broker in brokers:

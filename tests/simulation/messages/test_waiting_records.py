@@ -13,7 +13,6 @@ from unittest.mock import Mock
 import pytest
 import structlog.testing
 
-from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
@@ -25,6 +24,7 @@ from tests.simulation.messages.clients import Line
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.topic_cluster import retried
 from tests.support.callers import ANYBODY
+from tests.support.listeners import consume_handler
 
 pytestmark = pytest.mark.virtual_time
 
@@ -52,7 +52,7 @@ async def worker(broker: Broker, group: str, topic: str = TOPIC) -> AsyncIterato
     line.say(
         pb.ConsumeRequest(subscribe=pb.Subscription(group=group, topics=[topic], start=pb.START_POSITION_EARLIEST))
     )
-    listener = GrpcConsume(broker.messaging.deliveries, broker.admin, broker.authorizer, broker.produce.traffic)
+    listener = consume_handler(broker)
     serving = asyncio.create_task(listener.serve(ANYBODY, line))
     yield line
     serving.cancel()

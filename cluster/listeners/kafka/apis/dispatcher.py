@@ -54,9 +54,9 @@ class ApiDispatcher:
         metadata: Metadata,
         groups: KafkaGroups,
         lease_expired_s: Callable[[], float],
-        clients: ClientTraffic | None = None,
+        clients: ClientTraffic,
     ) -> None:
-        self.clients = ClientTraffic() if clients is None else clients
+        self.clients = clients
         self.lease_expired_s = lease_expired_s
         self.connection_lost = groups.connection_lost
         self._metadata = metadata

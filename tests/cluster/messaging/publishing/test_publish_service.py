@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.event_loop.yield_budget import YieldBudget
@@ -59,7 +60,7 @@ async def test_nothing_is_appended_after_a_request_that_must_be_retried() -> Non
             raise refusals.pop()
         return partition
 
-    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(find), SetClock(), TrafficCounters()), Mock(), Pace())
     first = await leader.handle_rpc(sent("one", "two"))
     assert first.offsets == []
     assert first.refusal is not None
@@ -69,7 +70,7 @@ async def test_nothing_is_appended_after_a_request_that_must_be_retried() -> Non
 
 async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     first, other = (
         PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)], orders=[0])
         for value in (b"one", b"two")
@@ -85,7 +86,7 @@ async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
 
 async def test_a_refusal_stops_only_the_batches_of_its_order() -> None:
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     partition.on_append.add(lambda: flush(partition))
     first, *later = sent("a", "b", "c", "d").batches
     reused = batch(b"other", producer_id=id_of("a"), base_sequence=0)
@@ -97,7 +98,7 @@ async def test_a_refusal_stops_only_the_batches_of_its_order() -> None:
 
 async def test_a_producer_cannot_take_the_request_id_of_somebody_else() -> None:
     partition = leading()
-    service = ProduceService(Served(lambda *_: partition), SetClock())
+    service = ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters())
     forged = bytes(sent("order-1").batches[0])
     for batches in (forged, batch(b"first") + forged):
         (result,) = service.append_records(ANYBODY, [PartitionBatches("t", 0, batches)], 1)
@@ -109,7 +110,7 @@ async def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
     """An appended record is not committed yet: it can be lost with the leader after its offset was returned."""
 
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     async with asyncio.TaskGroup() as tasks:
         both = [tasks.create_task(leader.handle_rpc(sent("one"))) for _ in range(2)]
         await asyncio.sleep(0.01)
@@ -121,7 +122,7 @@ async def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
 
 async def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     found = await leader.handle_rpc(sent("one", "two"))
     assert found.offsets == []
     assert found.refusal is not None
@@ -131,7 +132,7 @@ async def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
 async def test_a_slow_leader_stops_at_the_timeout_and_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     """The sender repeats its request after the timeout. A leader that went on would hold all repeats in memory."""
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     partition.on_append.add(lambda: flush(partition))
     monkeypatch.setattr(YieldBudget, "pause", lambda _self: asyncio.sleep(0.06))
     await leader.handle_rpc(sent("a"))
@@ -173,7 +174,7 @@ async def test_records_that_the_topic_does_not_take_are_refused_before_they_are_
 
 async def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -> None:
     partition, writes = leading(), Mock()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     partition.on_append.add(writes)
     partition.on_append.add(lambda: flush(partition))
     batches = [batch(*[b"v"] * count, producer_id=id_of(str(count)), base_sequence=0) for count in range(1, 9)]
@@ -186,7 +187,7 @@ async def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -
 
 async def test_the_requests_of_all_callers_that_arrive_during_a_commit_share_the_next_write() -> None:
     loop, partition, writes = asyncio.get_running_loop(), leading(), Mock()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     partition.on_append.add(writes)
     partition.on_append.add(partial(flush_later, partition))
 
@@ -206,7 +207,9 @@ async def test_the_requests_of_all_callers_that_arrive_during_a_commit_share_the
 async def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at_most() -> None:
     loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
     lead(stuck, 1)
-    leader = PublishLeader(ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock()), Mock(), Pace())
+    leader = PublishLeader(
+        ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock(), TrafficCounters()), Mock(), Pace()
+    )
     healthy.on_append.add(partial(flush_later, healthy))
     await leader.handle_rpc(sent("first"))
     never = asyncio.create_task(leader.handle_rpc(replace(sent("never"), partition=1)))
@@ -223,7 +226,7 @@ async def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at
 async def test_a_conditional_publish_that_times_out_or_scans_does_not_lengthen_later_rounds(scans_first: bool) -> None:
     loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
     lead(stuck, 1)
-    produce = ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock())
+    produce = ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock(), TrafficCounters())
     leader = PublishLeader(produce, Mock(), Pace())
     healthy.on_append.add(partial(flush_later, healthy))
     await leader.handle_rpc(sent("first"))
@@ -249,7 +252,7 @@ async def test_a_conditional_publish_that_times_out_or_scans_does_not_lengthen_l
 async def test_a_bug_in_a_round_fails_its_requests_but_not_later_ones() -> None:
     partition = leading()
     find = Mock(side_effect=[KeyError("bug"), *[partition] * 10])
-    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock(), Pace())
+    leader = PublishLeader(ProduceService(Served(find), SetClock(), TrafficCounters()), Mock(), Pace())
     partition.on_append.add(lambda: flush(partition))
     with pytest.raises(KeyError):
         await leader.handle_rpc(sent("one"))

@@ -29,6 +29,7 @@ from ottla.simulator.loop import simulate
 from tests.cluster.security.authentication.logins_lab import LinesInMemory
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
+from tests.support.dispatchers import NO_QUOTAS
 
 pytestmark = pytest.mark.virtual_time
 
@@ -123,6 +124,7 @@ async def test_a_cancelled_change_is_logged_without_its_values() -> None:
         {},
         nothing,
         nothing,
+        NO_QUOTAS,
         authorizer=AllowAll(),
         check_store=AsyncMock(),
     )

@@ -9,7 +9,6 @@ import pytest
 from ottla.cluster.listeners.kafka.request import ResponseSlot
 from ottla.cluster.listeners.kafka.sasl_connection import SaslConnection
 from ottla.cluster.listeners.kafka.server import KafkaListener
-from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import encode
@@ -19,6 +18,7 @@ from tests.cluster.security.authentication.logins_lab import LoginsLab
 from tests.support.fetch_service import leading
 from tests.support.idle_consumer import LONG_S, Consumer, records, until_it_waits
 from tests.support.kafka_connection import connected, framed, heartbeat, produce, with_listener
+from tests.support.listeners import without_tls
 from tests.support.sasl import QUICK, SaslLab, Wire, sasl_lab
 
 
@@ -91,7 +91,7 @@ def test_a_fetch_gets_no_records_that_are_appended_after_the_expiry(fetch: str) 
     partition = leading(0, 10)
 
     async def use(listener: KafkaListener) -> None:
-        listener.security = ListenerSecurity(SecurityProtocol.SASL_PLAINTEXT, None, QUICK)
+        listener.security = without_tls(SecurityProtocol.SASL_PLAINTEXT, QUICK)
         listener.security.authenticator = LoginsLab(QUICK).authenticator
         listener.dispatcher._flexible |= {ApiKey.SASL_HANDSHAKE: 2, ApiKey.SASL_AUTHENTICATE: 2}  # type: ignore[attr-defined]
         async with connected(listener) as streams:

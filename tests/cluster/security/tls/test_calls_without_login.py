@@ -15,11 +15,11 @@ from ottla.cluster.grpc_server import burst_server, grpc_proxy
 from ottla.cluster.grpc_server.grpc_proxy import GrpcProxy
 from ottla.cluster.listeners.grpc.logins import SecureLogins
 from ottla.cluster.listeners.grpc.server import ServerFactory
-from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
 from tests.cluster.security.tls.test_grpc_proxy import channel_to, proxying, serving
 from tests.support.grpc_servers import BOTH_SERVERS, SERVERS
+from tests.support.listeners import without_tls
 from tests.support.timeouts import LIMIT_S
 from tests.support.tls_listeners import secured
 
@@ -108,7 +108,7 @@ async def test_calls_with_a_login_neither_count_nor_excuse_the_others(
 async def test_frequent_health_checks_and_expired_tokens_leave_a_connection_alone(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async with proxying(ListenerSecurity(), None, 2 * LIMIT_S) as (proxy, _, _):
+    async with proxying(without_tls(), None, 2 * LIMIT_S) as (proxy, _, _):
         (connection,) = proxy._connections.values()
         proxy.note_login(connection)
         clock = stop_time(monkeypatch, proxy)

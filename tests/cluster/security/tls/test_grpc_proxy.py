@@ -34,6 +34,7 @@ from tests.support.certificates import client_context, new_certificates
 from tests.support.clocks import skip_loop_time
 from tests.support.dispatchers import open_dispatcher
 from tests.support.grpc_servers import BOTH_SERVERS, OWN_CONNECTION
+from tests.support.listeners import without_tls
 from tests.support.timeouts import LIMIT_S
 from tests.support.tls_listeners import HOST, LOOPS, REQUIRED, secured, until
 
@@ -272,7 +273,7 @@ def test_bytes_arrive_whole_and_a_slow_reader_stops_the_sender(
     certs: CertificateFolder, loop: Any, has_tls: bool
 ) -> None:
     data = random.Random(1).randbytes(1 << 20) * 32
-    ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (ListenerSecurity(), None)
+    ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (without_tls(), None)
 
     async def run() -> None:
         async with proxying(*ends) as (proxy, client, accepted), AsyncExitStack() as stack:
@@ -308,7 +309,7 @@ def _budget_for_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("_budget_for_one_turn")
 def test_bytes_beyond_the_budget_wait_for_a_login(certs: CertificateFolder, loop: Any, has_tls: bool) -> None:
     data = random.Random(1).randbytes(1 << 20)
-    ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (ListenerSecurity(), None)
+    ends = (secured(certs, "GRPC"), client_context(certs.ca)) if has_tls else (without_tls(), None)
 
     async def run() -> None:
         async with proxying(ends[0], ends[1], 2 * LIMIT_S) as (proxy, (_, writer), accepted):
@@ -332,7 +333,7 @@ def test_bytes_beyond_the_budget_wait_for_a_login(certs: CertificateFolder, loop
 @pytest.mark.usefixtures("_budget_for_one_turn")
 def test_a_client_that_disconnects_no_longer_waits_for_the_budget(loop: Any) -> None:
     async def run() -> None:
-        async with proxying(ListenerSecurity(), None, 2 * LIMIT_S) as (proxy, (_, writer), _):
+        async with proxying(without_tls(), None, 2 * LIMIT_S) as (proxy, (_, writer), _):
             (proxied,) = proxy._connections.values()
             writer.write(bytes(2 * grpc_proxy.HELD_BYTES_MAX + 1))
             await until(lambda: proxy._budget.has_waiting and not proxied._client.is_reading())
@@ -373,7 +374,7 @@ def test_the_client_is_disconnected_when_the_server_resets(loop: Any, unread_byt
 
     async def run() -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _, context: failures.append(context))
-        async with proxying(ListenerSecurity()) as (proxy, (reader, writer), accepted):
+        async with proxying(without_tls()) as (proxy, (reader, writer), accepted):
             writer.write(bytes(unread_bytes))
             await until(lambda: select.select([accepted], [], [], 0)[0])
             accepted.send(b"GOAWAY")
@@ -386,7 +387,7 @@ def test_the_client_is_disconnected_when_the_server_resets(loop: Any, unread_byt
 
 
 def test_a_proxy_without_its_unix_socket_releases_the_port(tmp_path: Path) -> None:
-    proxy = GrpcProxy(ENDPOINT, ListenerSecurity())
+    proxy = GrpcProxy(ENDPOINT, without_tls())
     proxy._target = str(tmp_path / "missing" / "socket")
 
     async def create_server() -> None:

@@ -17,13 +17,13 @@ import trustme
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.certificates.errors import CertificateError
 from ottla.cluster.listeners.http.router import HttpResponse
-from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.security.tls import handshakes, listener_tls
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import SettingsSources, load
 from tests.cluster.security.authentication.logins_lab import LoginsLab, WallLoopClock
 from tests.support.certificates import certificate_in, client_context, new_certificates
+from tests.support.listeners import http_listener
 from tests.support.timeouts import LIMIT_S
 from tests.support.tls_listeners import HOST, LOOPS, REQUIRED, framed, kafka, secured, settings_of, until
 
@@ -143,7 +143,7 @@ def test_http_callers_have_principals_and_plain_http_is_told_to_use_tls(certs: C
             return received.read()
 
     async def run() -> None:
-        listener = HttpListener(Endpoint("HTTP", HOST, 0), secured(certs, "HTTP", REQUIRED))
+        listener = http_listener("HTTP", HOST, secured(certs, "HTTP", REQUIRED))
         site: Any = SimpleNamespace(answer=answer)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(listener.run(site))

@@ -8,6 +8,7 @@ import pytest
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.counters import TransactionCounters
 from ottla.cluster.transactions.core import coordinator
 from ottla.cluster.transactions.core.coordinator import FENCING_EPOCH, Decision, TransactionCoordinator, TransactionStep
 from ottla.cluster.transactions.core.records import TransactionMetadata, TransactionRecord, TransactionState
@@ -42,7 +43,7 @@ class Shard:
 
     def fail_over(self, surviving_steps: int) -> None:
         self.log += [record for step in self.appended[:surviving_steps] for record in step.records]
-        self.machine, self.appended = TransactionCoordinator(), []
+        self.machine, self.appended = TransactionCoordinator(TransactionCounters()), []
         for offset, record in enumerate(self.log):
             self.machine.next_at(offset)
             self.machine.read(*record.encoded(), self.now)

@@ -3,6 +3,7 @@
 import pytest
 
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.counters import TransactionCounters
 from ottla.cluster.transactions.core.coordinator import TransactionCoordinator
 from ottla.cluster.transactions.core.records import TransactionMetadata, TransactionState
 from ottla.records.transactions import ProducerIdAndEpoch
@@ -10,7 +11,7 @@ from ottla.records.transactions import ProducerIdAndEpoch
 
 @pytest.mark.parametrize("state", sorted(set(TransactionState) - {TransactionState.COMPLETE_COMMIT}))
 def test_a_decision_to_commit_is_final(state: TransactionState) -> None:
-    coordinator, now = TransactionCoordinator(), Timestamps(0, 0)
+    coordinator, now = TransactionCoordinator(TransactionCounters()), Timestamps(0, 0)
     metadata = TransactionMetadata(ProducerIdAndEpoch(1, 0), 1000)
     for earlier in (TransactionState.EMPTY, TransactionState.ONGOING, TransactionState.PREPARE_COMMIT):
         coordinator.write("id", metadata._replace(state=earlier), now)

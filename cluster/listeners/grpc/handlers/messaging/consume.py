@@ -83,13 +83,13 @@ class GrpcConsume:
         metadata_view: MetadataView,
         authorizer: Authorizer,
         traffic: TrafficCounters,
-        unsent: SendBudget | None = None,
+        unsent: SendBudget,
     ) -> None:
         self._consumers = consumers
         self._metadata_view = metadata_view
         self._authorizer = authorizer
         self._traffic = traffic
-        self._unsent = unsent or SendBudget()
+        self._unsent = unsent
         self._start_limiter = RoundLimiter()
         self._keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
         self._processing_timers = CoarseTimers()

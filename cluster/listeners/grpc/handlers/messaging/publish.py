@@ -67,11 +67,11 @@ class GrpcPublish:
         clock: Clock,
         requests: RequestDurations,
         delays: DelayService,
-        memory: RequestMemory | None = None,
+        memory: RequestMemory,
         lease: BrokerLease | None = None,
     ) -> None:
         """`memory` is shared by all requests on this node."""
-        self.memory = memory or RequestMemory()
+        self.memory = memory
         self._handler = handler
         self._lease = lease
         self._delays = delays

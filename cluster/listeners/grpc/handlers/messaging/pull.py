@@ -6,7 +6,6 @@ from itertools import accumulate
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.shared_limit import SharedLimit
-from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
 from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_group, check_topics, checked_nack
 from ottla.cluster.messaging.consumers.consumer_options import checked_priorities
@@ -41,7 +40,7 @@ class GrpcPull:
         metadata_view: MetadataView,
         authorizer: Authorizer,
         traffic: TrafficCounters,
-        waiting: SharedLimit | None = None,
+        waiting: SharedLimit,
     ) -> None:
         """`waiting` limits the number of pulls that may wait for records."""
         self._pulls = pulls
@@ -49,7 +48,7 @@ class GrpcPull:
         self._authorizer = authorizer
         self._traffic = traffic
         self._round_limiter = RoundLimiter()
-        self._waiting = waiting or StreamLimiter().waiting_pulls
+        self._waiting = waiting
 
     async def pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
         """Lease records to the client. Raises TooManyPullsError, NotServingError and PeerGoneError if the client may
