@@ -7,8 +7,10 @@ import pytest
 
 import ottla
 import ottla.sync
+from ottla.errors import ErrorCode
 from ottla.records.key_partition import partition_for_key
 from ottla.test_cluster.cluster import Cluster
+from tests.support.refusals import raises_code
 
 RECORDS = 200
 DELAY = timedelta(seconds=3)
@@ -53,7 +55,7 @@ def test_delayed_records_work_without_asyncio(ottla_cluster: Cluster) -> None:
 def test_a_rejection_reaches_the_caller(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(configs={"cleanup.policy": "compact"})
     with ottla.sync.Producer(ottla_cluster.grpc) as producer:
-        with pytest.raises(ottla.BrokerError, match="key"):
+        with raises_code(ErrorCode.INVALID_RECORD, ottla.BrokerError):
             producer.send_and_wait(topic, b"without a key", delay=1)
         producer.send(topic, b"nobody awaits it", delay=1)
         with pytest.raises(ottla.UndeliveredError):

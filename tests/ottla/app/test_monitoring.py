@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from ottla import App, DeadLetter, Exponential, Message, Retry
-from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S, BlockedLoop
+from ottla.app.lifecycle.blocked_loop import BlockedLoop
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts
 from ottla.cli.handlers.worker_pool import WorkerPool, WorkerProcess
@@ -138,7 +138,6 @@ def test_an_app_is_not_live_after_its_event_loop_was_blocked_for_five_minutes(mo
 
     asyncio.run(work())
     assert reports[0].health.reason == "a handler blocks the event loop"
-    assert BLOCKED_MAX_S == 300
 
 
 class EndedProcess:

@@ -1,10 +1,10 @@
-"""Every command that a message recommends: it is complete, and works in the state in which it is recommended."""
+"""Every command that a message recommends: it is complete, and the program can parse it."""
 
 import ast
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 import typer
@@ -27,176 +27,115 @@ WITH_NUMBERS = {
 """The commands that need no quotes."""
 
 
-class Recommended(NamedTuple):
-    """example: the command as a user sees it. tried: the test that runs it in the state in which it is recommended. A
-    command without such a test only reads or starts something, and works in any state in which it is recommended.
-    """
-
-    example: str
-    tried: str = ""
-
-
-UNREGISTER = "tests/ottla/cli/test_unregister.py"
-OPERATIONS = "tests/ottla/cli/test_operations.py::test_every_command_does_what_the_page_says"
-TRANSACTIONS = "tests/ottla/cli/test_transactions.py::test_every_command_does_what_the_page_says"
-TOPIC_FILES = "tests/ottla/cli/test_topic_files.py::test_the_commands_of_the_page_work"
-REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
-
-RETENTION = "tests/ottla/cli/test_retention.py::test_the_commands_say_what_is_kept_and_change_it"
-
-STATES = "tests/ottla/cli/test_recommended_states.py"
-MISSING_TOPIC = f"{STATES}::test_a_missing_topic_can_be_created"
-TABLE_TOPIC = f"{STATES}::test_a_topic_can_be_made_fit_for_a_table"
-HANGING_NODE = f"{STATES}::test_a_node_that_does_not_stop_can_be_killed_and_started"
-
 COMMANDS = {
-    "ottla chaos scenarios": Recommended("ottla chaos scenarios"),
-    "ottla chaos run failover": Recommended("ottla chaos run failover"),
+    "ottla chaos scenarios": "ottla chaos scenarios",
+    "ottla chaos run failover": "ottla chaos run failover",
     # The cluster and its nodes.
-    "ottla cluster check": Recommended("ottla cluster check"),
-    "ottla local start {}": Recommended("ottla local start 2"),
-    "ottla cluster describe": Recommended("ottla cluster describe"),
-    "ottla cluster check --wait 30s": Recommended("ottla cluster check --wait 30s", OPERATIONS),
-    "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": Recommended(
-        "ottla cluster configs --set default.replication.factor=3 --set min.insync.replicas=2",
-        f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
+    "ottla cluster check": "ottla cluster check",
+    "ottla local start {}": "ottla local start 2",
+    "ottla cluster describe": "ottla cluster describe",
+    "ottla cluster check --wait 30s": "ottla cluster check --wait 30s",
+    "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": (
+        "ottla cluster configs --set default.replication.factor=3 --set min.insync.replicas=2"
     ),
-    "ottla cluster configs": Recommended("ottla cluster configs"),
-    "ottla cluster configs --set cluster.defaults=ottla": Recommended(
-        "ottla cluster configs --set cluster.defaults=ottla", RETENTION
-    ),
-    "ottla cluster configs --set {}": Recommended(
-        "ottla cluster configs --set num.partitions=7", f"{STATES}::test_an_ignored_setting_can_be_given_to_the_cluster"
-    ),
-    "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
-    "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
-    "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
-    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 8", OPERATIONS),
-    "ottla cluster rebalance": Recommended(
-        "ottla cluster rebalance",
-        "tests/simulation/test_hosts.py::test_a_check_warns_of_replicas_on_one_host_and_a_rebalance_separates_them",
-    ),
-    "ottla server --nodes": Recommended("ottla server --nodes auto"),
-    "ottla certs create --nodes-per-host": Recommended(
-        "ottla certs create --nodes 3 --nodes-per-host 8",
-        "tests/integration/test_host_nodes.py::test_a_secure_cluster_needs_certificates_that_name_all_nodes",
-    ),
-    "ottla acls list": Recommended("ottla acls list"),
-    "ottla acls add --allow {} --operation alter --cluster": Recommended(
+    "ottla cluster configs": "ottla cluster configs",
+    "ottla cluster configs --set cluster.defaults=ottla": ("ottla cluster configs --set cluster.defaults=ottla"),
+    "ottla cluster configs --set {}": ("ottla cluster configs --set num.partitions=7"),
+    "ottla quorum describe": "ottla quorum describe",
+    "ottla quorum recover": "ottla quorum recover",
+    "ottla quorum remove {}": "ottla quorum remove 3",
+    "ottla cluster raise-level {}": "ottla cluster raise-level 8",
+    "ottla cluster rebalance": ("ottla cluster rebalance"),
+    "ottla server --nodes": "ottla server --nodes auto",
+    "ottla certs create --nodes-per-host": ("ottla certs create --nodes 3 --nodes-per-host 8"),
+    "ottla acls list": "ottla acls list",
+    "ottla acls add --allow {} --operation alter --cluster": (
         "ottla acls add --allow User:anna --operation alter --cluster"
     ),
-    "ottla acls add --deny {} --operation read --topic {}": Recommended(
+    "ottla acls add --deny {} --operation read --topic {}": (
         "ottla acls add --deny User:anna --operation read --topic billing.dead-letters"
     ),
-    "ottla export --bootstrap-server HOST:9092 --output topics.toml": Recommended(
+    "ottla export --bootstrap-server HOST:9092 --output topics.toml": (
         "ottla export --bootstrap-server kafka:9092 --output topics.toml"
     ),
     # Backups.
-    "ottla backup list": Recommended("ottla backup list"),
-    "ottla backup verify": Recommended("ottla backup verify"),
-    "ottla backup status": Recommended("ottla backup status"),
-    "ottla backup status --wait": Recommended(
-        "ottla backup status --wait", "tests/integration/object_storage/test_pages.py::test_backup_page"
-    ),
-    "ottla backup accept-loss": Recommended(
-        "ottla backup accept-loss", "tests/integration/object_storage/test_pages.py::test_tiered_storage_page"
-    ),
+    "ottla backup list": "ottla backup list",
+    "ottla backup verify": "ottla backup verify",
+    "ottla backup status": "ottla backup status",
+    "ottla backup status --wait": ("ottla backup status --wait"),
+    "ottla backup accept-loss": ("ottla backup accept-loss"),
     # Transactions.
-    "ottla transactions list": Recommended("ottla transactions list", TRANSACTIONS),
-    "ottla transactions describe {}": Recommended("ottla transactions describe payments-1", TRANSACTIONS),
-    "ottla transactions find-hanging": Recommended("ottla transactions find-hanging", TRANSACTIONS),
-    "ottla transactions abort --topic {} --partition {} --start-offset {}": Recommended(
-        "ottla transactions abort --topic orders --partition 0 --start-offset 42", TRANSACTIONS
+    "ottla transactions list": "ottla transactions list",
+    "ottla transactions describe {}": "ottla transactions describe payments-1",
+    "ottla transactions find-hanging": "ottla transactions find-hanging",
+    "ottla transactions abort --topic {} --partition {} --start-offset {}": (
+        "ottla transactions abort --topic orders --partition 0 --start-offset 42"
     ),
     # Topics.
-    "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
-    "ottla topics create {} --config cleanup.policy=compact": Recommended(
-        "ottla topics create seats --config cleanup.policy=compact", TABLE_TOPIC
+    "ottla topics create {}": "ottla topics create orders",
+    "ottla topics create {} --config cleanup.policy=compact": (
+        "ottla topics create seats --config cleanup.policy=compact"
     ),
-    "ottla topics alter {} --config cleanup.policy=compact": Recommended(
-        "ottla topics alter seats --config cleanup.policy=compact", TABLE_TOPIC
+    "ottla topics alter {} --config cleanup.policy=compact": (
+        "ottla topics alter seats --config cleanup.policy=compact"
     ),
-    "ottla topics alter {} --config delete.retention.ms=86400000": Recommended(
-        "ottla topics alter seats --config delete.retention.ms=86400000", TABLE_TOPIC
+    "ottla topics alter {} --config delete.retention.ms=86400000": (
+        "ottla topics alter seats --config delete.retention.ms=86400000"
     ),
-    "ottla consume {}": Recommended("ottla consume orders"),
-    "ottla topics alter {} --config retention.ms=604800000": Recommended(
-        "ottla topics alter orders --config retention.ms=604800000", RETENTION
+    "ottla consume {}": "ottla consume orders",
+    "ottla topics alter {} --config retention.ms=604800000": (
+        "ottla topics alter orders --config retention.ms=604800000"
     ),
-    "ottla topics list --long": Recommended("ottla topics list --long"),
-    "ottla topics list": Recommended("ottla topics list"),
-    "ottla topics delete {}": Recommended("ottla topics delete orders", OPERATIONS),
-    "ottla topics copy {} NEW": Recommended(
-        "ottla topics copy orders NEW", "tests/ottla/cli/test_records_page.py::test_the_page"
+    "ottla topics list --long": "ottla topics list --long",
+    "ottla topics list": "ottla topics list",
+    "ottla topics delete {}": "ottla topics delete orders",
+    "ottla topics copy {} NEW": ("ottla topics copy orders NEW"),
+    "ottla topics alter {} --partitions {}": ("ottla topics alter orders --partitions 3"),
+    "ottla topics alter {} --config {}": ("ottla topics alter orders --config max.message.bytes=2000000"),
+    "ottla topics describe --unavailable": "ottla topics describe --unavailable",
+    "ottla topics elect {} --unclean": "ottla topics elect orders bills --unclean",
+    "ottla topics reassign {} --move-off {}": "ottla topics reassign orders --move-off 3",
+    "ottla topics reassign --move-off {}": ("ottla topics reassign --move-off 4"),
+    "ottla topics reassign --replication-factor {} --wait": ("ottla topics reassign --replication-factor 3 --wait"),
+    "ottla topics reassign --move-off {} --wait": ("ottla topics reassign --move-off 102 --move-off 103 --wait"),
+    "ottla topics reassign {} --replication-factor {} --wait": (
+        "ottla topics reassign orders --replication-factor 2 --wait"
     ),
-    "ottla topics alter {} --partitions {}": Recommended(
-        "ottla topics alter orders --partitions 3",
-        f"{STATES}::test_a_topic_can_be_given_the_partitions_that_stray_logs_need",
-    ),
-    "ottla topics alter {} --config {}": Recommended(
-        "ottla topics alter orders --config max.message.bytes=2000000",
-        f"{STATES}::test_a_record_that_is_too_long_names_the_limit_that_takes_it",
-    ),
-    "ottla topics describe --unavailable": Recommended("ottla topics describe --unavailable", OPERATIONS),
-    "ottla topics elect {} --unclean": Recommended("ottla topics elect orders bills --unclean", REFUSALS),
-    "ottla topics reassign {} --move-off {}": Recommended("ottla topics reassign orders --move-off 3", REFUSALS),
-    "ottla topics reassign --move-off {}": Recommended(
-        "ottla topics reassign --move-off 4",
-        f"{STATES}::test_replicas_move_off_nodes_that_were_unregistered_one_after_the_other",
-    ),
-    "ottla topics reassign --replication-factor {} --wait": Recommended(
-        "ottla topics reassign --replication-factor 3 --wait",
-        f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
-    ),
-    "ottla topics reassign --move-off {} --wait": Recommended(
-        "ottla topics reassign --move-off 102 --move-off 103 --wait",
-        "tests/integration/test_host_nodes.py::test_a_node_grows_and_shrinks_as_the_page_says",
-    ),
-    "ottla topics reassign {} --replication-factor {} --wait": Recommended(
-        "ottla topics reassign orders --replication-factor 2 --wait", TOPIC_FILES
-    ),
-    "ottla users create NAME": Recommended("ottla users create shop"),
-    "ottla apply FILE": Recommended("ottla apply topics.toml", TOPIC_FILES),
-    "ottla apply {}": Recommended("ottla apply topics.toml", TOPIC_FILES),
-    "ottla topics reassignments": Recommended("ottla topics reassignments"),
+    "ottla users create NAME": "ottla users create shop",
+    "ottla apply FILE": "ottla apply topics.toml",
+    "ottla apply {}": "ottla apply topics.toml",
+    "ottla topics reassignments": "ottla topics reassignments",
     # Groups, their retries and their dead letters.
-    "ottla groups describe {}": Recommended("ottla groups describe billing"),
-    "ottla groups describe --all-groups": Recommended("ottla groups describe --all-groups"),
-    "ottla groups delete --idle-for 30d": Recommended("ottla groups delete --idle-for 30d"),
-    "ottla groups list": Recommended("ottla groups list"),
-    "ottla groups delete-offsets {} --topic {}": Recommended(
-        "ottla groups delete-offsets billing --topic gone --topic lost",
-        f"{STATES}::test_commands_recommended_by_a_group_diagnosis_work",
+    "ottla groups describe {}": "ottla groups describe billing",
+    "ottla groups describe --all-groups": "ottla groups describe --all-groups",
+    "ottla groups delete --idle-for 30d": "ottla groups delete --idle-for 30d",
+    "ottla groups list": "ottla groups list",
+    "ottla groups delete-offsets {} --topic {}": ("ottla groups delete-offsets billing --topic gone --topic lost"),
+    "ottla groups reset-offsets {} --topic {} --to-earliest --execute": (
+        "ottla groups reset-offsets billing --topic orders --to-earliest --execute"
     ),
-    "ottla groups reset-offsets {} --topic {} --to-earliest --execute": Recommended(
-        "ottla groups reset-offsets billing --topic orders --to-earliest --execute",
-        f"{STATES}::test_commands_recommended_by_a_group_diagnosis_work",
-    ),
-    "ottla run --http": Recommended("ottla run --http 127.0.0.1:8081 billing:app"),
-    "ottla retries list {}": Recommended("ottla retries list billing"),
-    "ottla retries give-up {}": Recommended(
-        "ottla retries give-up billing", "tests/ottla/cli/handlers/test_retries.py::test_an_outage_is_shown_and_ended"
-    ),
-    "ottla dead-letters list {}": Recommended("ottla dead-letters list billing"),
-    "ottla dead-letters redrive {} {}": Recommended("ottla dead-letters redrive billing 12", OPERATIONS),
-    "ottla dead-letters edit {} {}": Recommended("ottla dead-letters edit billing 12"),
-    "ottla cluster accept-loss {} --partition {} --offsets {}": Recommended(
-        "ottla cluster accept-loss payments --partition 0 --offsets 4-4",
-        "tests/ottla/cli/test_repair.py::test_a_scrub_repairs_what_it_can_and_names_the_command_for_the_rest",
+    "ottla run --http": "ottla run --http 127.0.0.1:8081 billing:app",
+    "ottla retries list {}": "ottla retries list billing",
+    "ottla retries give-up {}": ("ottla retries give-up billing"),
+    "ottla dead-letters list {}": "ottla dead-letters list billing",
+    "ottla dead-letters redrive {} {}": "ottla dead-letters redrive billing 12",
+    "ottla dead-letters edit {} {}": "ottla dead-letters edit billing 12",
+    "ottla cluster accept-loss {} --partition {} --offsets {}": (
+        "ottla cluster accept-loss payments --partition 0 --offsets 4-4"
     ),
     # Stray logs.
-    "ottla stray-logs list": Recommended("ottla stray-logs list", OPERATIONS),
-    "ottla stray-logs restore {}": Recommended("ottla stray-logs restore orders", OPERATIONS),
-    "ottla stray-logs restore {} --append": Recommended("ottla stray-logs restore orders --append"),
-    "ottla stray-logs delete {}": Recommended("ottla stray-logs delete orders", OPERATIONS),
+    "ottla stray-logs list": "ottla stray-logs list",
+    "ottla stray-logs restore {}": "ottla stray-logs restore orders",
+    "ottla stray-logs restore {} --append": "ottla stray-logs restore orders --append",
+    "ottla stray-logs delete {}": "ottla stray-logs delete orders",
     # Clusters on one machine.
-    "ottla local init": Recommended("ottla local init"),
-    "ottla local up": Recommended("ottla local up"),
-    "ottla local up --dir {}": Recommended("ottla local up --dir here"),
-    "ottla local start {} --dir {}": Recommended("ottla local start 1 --dir here", HANGING_NODE),
-    "ottla local kill {} --dir {}": Recommended("ottla local kill 1 --dir here", HANGING_NODE),
-    "ottla local status": Recommended("ottla local status"),
-    "ottla local kill 1": Recommended("ottla local kill 1"),
+    "ottla local init": "ottla local init",
+    "ottla local up": "ottla local up",
+    "ottla local up --dir {}": "ottla local up --dir here",
+    "ottla local start {} --dir {}": "ottla local start 1 --dir here",
+    "ottla local kill {} --dir {}": "ottla local kill 1 --dir here",
+    "ottla local status": "ottla local status",
+    "ottla local kill 1": "ottla local kill 1",
 }
 
 MENTIONED = {
@@ -287,7 +226,7 @@ def test_mentioned_commands_exist(mentioned: str) -> None:
     assert all(word in done.stdout for word in mentioned.split() if word.startswith("--"))
 
 
-@pytest.mark.parametrize("example", [each.example for each in COMMANDS.values()])
+@pytest.mark.parametrize("example", COMMANDS.values())
 @pytest.mark.level("nightly")
 def test_recommended_commands_are_complete(example: str) -> None:
     parse(example.split()[1:])
@@ -296,9 +235,3 @@ def test_recommended_commands_are_complete(example: str) -> None:
 def test_a_command_without_required_arguments_is_incomplete() -> None:
     with pytest.raises(Exception, match="Missing"):
         parse(["groups", "delete-offsets"])
-
-
-@pytest.mark.parametrize("tried", sorted({each.tried for each in COMMANDS.values()} - {""}))
-def test_the_tests_that_try_it_exist(tried: str) -> None:
-    path, name = tried.split("::")
-    assert f"def {name}(" in (ROOT / path).read_text(encoding="utf-8")

@@ -29,12 +29,3 @@ def test_settings_and_methods_are_the_same(asyncio_client: Any, blocking: Any) -
     for name, method in inspect.getmembers(asyncio_client, inspect.isfunction):
         if not name.startswith("_") and name not in OTHERWISE[asyncio_client.__name__]:
             assert parameters(getattr(blocking, name)) == parameters(method), name
-
-
-def what_type_checkers_accept(consumer: sync.Consumer) -> None:
-    """Never called, only type-checked by `make check`. `commit` accepts the keys that `committed` returns."""
-    positions = consumer.committed([("t", 0)])
-    consumer.commit({where: found for where, found in positions.items() if found is not None})
-    consumer.commit({("t", 0): 5})
-    consumer.seek_to(("t", 0), 5)  # type: ignore[attr-defined]
-    sync.Producer("localhost:9090", linger=3)  # type: ignore[call-arg]

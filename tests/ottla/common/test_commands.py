@@ -2,7 +2,6 @@
 
 import json
 import shlex
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -51,7 +50,7 @@ def test_a_name_stays_one_word(name):
     assert shlex.split(command_line("x --group {}", name)) in (["x", "--group", name], ["x", "--group", UNQUOTABLE])
 
 
-@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+@pytest.mark.needs("node")
 def test_the_pages_of_the_console_quote_alike():
     module = (Path(__file__).parents[3] / "cluster/console/static/ui/format.js").read_text(encoding="utf-8")
     source = module[module.index("export function commandLine") :]

@@ -16,8 +16,10 @@ import pytest
 
 import ottla
 from ottla.embedded.errors import EmbeddedError
+from ottla.errors import ErrorCode
 from ottla.test_cluster.cluster import Cluster
 from ottla.test_cluster.loop_thread import EndedError
+from tests.support.refusals import raises_code
 from tests.support.timeouts import LIMIT_S
 
 
@@ -41,7 +43,7 @@ def test_new_names_are_new_in_a_folder_that_has_topics(tmp_path: Path) -> None:
     for _ in range(2):
         with ottla.Embedded(tmp_path) as cluster:
             names += [cluster.topic(), cluster.topic()]
-            with pytest.raises(ottla.BrokerError, match="exists"):
+            with raises_code(ErrorCode.TOPIC_ALREADY_EXISTS, ottla.BrokerError):
                 cluster.topic(names[0])
     assert len(set(names)) == 4
 

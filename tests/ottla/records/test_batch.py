@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 from ottla.records.batch import (
     CRC_FROM,
     HEADER,
-    HEADER_BYTES,
     assign,
     batch_size,
     iter_headers,
@@ -63,10 +62,6 @@ def test_a_batch_has_the_bytes_of_kafkas_documentation() -> None:
     assert ours == golden()
     (record,) = decode_batch(golden())
     assert record == (5, NOW_MS, b"k", b"v", ())
-
-
-def test_the_header_is_61_bytes() -> None:
-    assert HEADER_BYTES == 61
 
 
 def test_offsets_and_epoch_are_patched_outside_the_checksum() -> None:

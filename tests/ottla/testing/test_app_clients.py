@@ -17,9 +17,11 @@ from ottla import App, Message
 from ottla.client.errors import NoBrokerError, OtherClusterError
 from ottla.common.clock import real_time
 from ottla.database import Database, Outbox
+from ottla.errors import ErrorCode
 from ottla.test_cluster.cluster import Cluster
 from ottla.testing import TestApp, running_apps
 from ottla.testing.memory_channels import NotSimulatedError
+from tests.support.refusals import raises_code
 
 
 @pytest.fixture(autouse=True)
@@ -167,7 +169,7 @@ def test_topics_are_created_in_the_in_memory_cluster() -> None:
     with TestApp(app) as test, ottla.sync.Admin() as admin:
         admin.create_topic("payments", partitions=3)
         assert len(admin.topics(["payments"])[0].partitions) == 3
-        with pytest.raises(ottla.BrokerError, match="already exists"):
+        with raises_code(ErrorCode.TOPIC_ALREADY_EXISTS, ottla.BrokerError):
             admin.create_topic("payments")
         with pytest.raises(NotSimulatedError, match="ottla_cluster"):
             admin.delete_topic("payments")

@@ -33,6 +33,7 @@ from tests.simulation.messages.delays import (
     until_all_came,
 )
 from tests.support.callers import ANYBODY
+from tests.support.refusals import raises_code
 from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.virtual_time
@@ -327,9 +328,8 @@ def test_a_node_at_its_limit_rejects_delayed_records(monkeypatch: pytest.MonkeyP
         due_ms = cluster.wall_ms() + 5000
         promises = await kept_for(cluster, due_ms)
         one_more = request("g/0", "one more", deliver_at=at(due_ms))
-        with pytest.raises(OttlaError, match="may keep 6") as refusal:
+        with raises_code(ErrorCode.RECORD_LIST_TOO_LARGE):
             await publish_once(cluster.brokers()[0], one_more)
-        assert refusal.value.code == ErrorCode.RECORD_LIST_TOO_LARGE
         await until_all_came(cluster, promises, LATE_S)
         await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays that says so")
         await publish_once(cluster.brokers()[0], request("g/0", "again", delay_ms=1))
@@ -358,9 +358,8 @@ async def test_other_records_with_a_used_id_are_refused_or_delivered(
         await publish_once(broker, second)
         expected[:0] = ["a/second"] * second_records
     else:
-        with pytest.raises(OttlaError, match="this id") as refusal:
+        with raises_code(ErrorCode.INVALID_RECORD):
             await publish_once(broker, second)
-        assert refusal.value.code == ErrorCode.INVALID_RECORD
         await publish_once(broker, first)
     await until(lambda: waiting(cluster) == 0, LATE_S, "an empty log of delays")
     assert [record.value for record in committed(cluster)] == expected

@@ -9,6 +9,7 @@ import pytest
 from ottla import BrokerError, ClientError, Producer, ProducerFencedError, TransactionAbortedError, UnknownCommitError
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.cluster.security.caller import THIS_BROKER
+from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.simulator.channels import CLIENT
 from ottla.simulator.cluster import SimCluster, until
@@ -23,6 +24,7 @@ from tests.simulation.sdk_transactions.clients import (
     simulated,
     with_clients,
 )
+from tests.support.refusals import raises_code
 from tests.support.seeds import seeds
 
 
@@ -75,7 +77,7 @@ async def test_a_refused_record_aborts_with_its_own_error_even_if_nobody_awaits_
             await tx.send(TARGET.topic, b"aborted")
             await tx.send("compacted", b"no key")
 
-    with pytest.raises(BrokerError, match="INVALID_RECORD"):
+    with raises_code(ErrorCode.INVALID_RECORD, BrokerError):
         await send_without_key()
     await write(producer, b"next")
     assert await clients.values() == [b"next"]
@@ -190,7 +192,7 @@ async def test_wrong_use_is_refused_with_the_remedy(clients: Clients) -> None:
         (await clients.producer(None)).transaction()
     with pytest.raises(ClientError, match="acks='leader'"):
         await clients.producer(acks="leader")
-    with pytest.raises(BrokerError, match="INVALID_TRANSACTION_TIMEOUT"):
+    with raises_code(ErrorCode.INVALID_TRANSACTION_TIMEOUT, BrokerError):
         await clients.producer(transaction_timeout_ms=2**30)
     assert await clients.end(TARGET) == 0
 

@@ -41,6 +41,7 @@ from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from tests.simulation.brokers import TOPIC
 from tests.simulation.shares.clients import ACCEPT, GROUP, RELEASE, RawShareConsumer, ShareCluster, share_cluster
 from tests.support.callers import ANYBODY
+from tests.support.refusals import raises_code
 
 pytestmark = pytest.mark.virtual_time
 
@@ -137,7 +138,7 @@ async def test_only_an_empty_group_is_reset_and_deleted() -> None:
             lambda: admin.delete_group_offsets(GROUP, [(TOPIC, 0), (TOPIC, 1)]),
             lambda: admin.delete_group(GROUP),
         ):
-            with pytest.raises(BrokerError, match="has members"):
+            with raises_code(ErrorCode.NON_EMPTY_GROUP, BrokerError):
                 await change()
         with pytest.raises(BrokerError, match="share group"):
             await admin.remove_members(GROUP, [groups_pb2.LeavingMember(member_id="a")])

@@ -35,6 +35,7 @@ from tests.cluster.security.authorization.secured import (
     secured_node,
 )
 from tests.support.callers import ANYBODY
+from tests.support.refusals import raises_code
 
 pytestmark = pytest.mark.virtual_time
 
@@ -101,7 +102,7 @@ async def test_credentials_are_changed_user_by_user_and_never_those_of_a_super_u
         root = ANYBODY._replace(principal="User:root")
         assert await node.broker.users.alter_users(root, [own], None) == {"root": None}
         async with ottla.Admin(BOOTSTRAP) as admin:
-            with pytest.raises(ottla.BrokerError, match="only a super user"):
+            with raises_code(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ottla.BrokerError):
                 await admin.delete_user("root")
             await admin.set_password("anna", "pencil")
         for mechanism in ScramMechanism:

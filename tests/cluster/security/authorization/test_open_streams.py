@@ -26,6 +26,7 @@ from tests.cluster.security.authorization.secured import (
     deny,
     secured_node,
 )
+from tests.support.refusals import raises_code
 
 pytestmark = pytest.mark.virtual_time
 
@@ -92,7 +93,7 @@ async def test_a_member_raises_the_end_of_a_right(kind: ResourceKind, name: str,
 async def test_a_consumer_with_its_own_offset_raises_for_a_hidden_topic() -> None:
     async with secured_node(), ottla.Consumer(BOOTSTRAP) as consumer:
         consumer.assign([("orders", 0)], start=0)
-        with pytest.raises(ottla.BrokerError, match="may not DESCRIBE topic 'orders'"):
+        with raises_code(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ottla.BrokerError):
             await poll_for(consumer, 2)
 
 
