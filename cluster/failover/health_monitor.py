@@ -12,7 +12,7 @@ from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.network import PeerGoneError, PeerRefusedError
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.peers.router import Router
-from ottla.cluster.replication.late_replicas import SAMPLE_MS, LateReplicas
+from ottla.cluster.replication.late_replicas import LATE_SAMPLES, SAMPLE_MS, LateReplicas
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.clock import Clock
@@ -32,6 +32,8 @@ WINDOW_MS = 2000
 """A duration is the shortest of the attempts that have ended in this time."""
 DISTANCE_WINDOW_MS = 8000
 """The same for the distance of a peer. Even under load, one of the pings in this time meets no delay."""
+READ_SAMPLES = 6
+"""A slow read counts for this many samples of replication, because the leader reports its effect a little later."""
 PROBE_FILE = "sync-probe"
 PROBE_FILE_BYTES_MAX = 4096
 EXISTING_FILE = "directory.id"
@@ -113,6 +115,7 @@ class HealthMonitor:
         """By node id and broker epoch, so that the silence of a process does not count against its successor."""
         self._loads_ms: deque[int] = deque(maxlen=LOAD_SECONDS)
         self._lacks_descriptors = False
+        self._was_reading: deque[bool] = deque(maxlen=READ_SAMPLES)
         self._probe_due = asyncio.Event()
         self._late_replicas = LateReplicas(driver.node_id)
 
@@ -130,6 +133,7 @@ class HealthMonitor:
             },
             write_load_ms=sum(self._loads_ms) // LOAD_SECONDS,
             lacks_descriptors=self._lacks_descriptors,
+            reads_slowly=sum(self._was_reading) >= LATE_SAMPLES,
             lateness=self._late_replicas.lateness,
         )
 
@@ -157,6 +161,7 @@ class HealthMonitor:
         late_replicas = self._late_replicas
         while True:
             await asyncio.sleep(SAMPLE_MS / 1000)
+            self._was_reading.append(self._replicas.reads_last_batches())
             connecting = self._replicas.connecting_followers()
             async for partition in in_slices(list(self._replicas.partitions.values()), PARTITIONS_PER_STEP):
                 if isinstance(state := partition.role, LeaderState):

@@ -135,6 +135,8 @@ class ReplicaFetcher:
         quota: ReplicationQuota,
         truncations: TruncationGuard,
     ) -> None:
+        self.is_reading = False
+        """Whether this fetcher waits for the disk, and sends nothing meanwhile."""
         self._network = network
         self._peer = peer
         self._limited_log = RateLimitedLogger(log, LASTING_S)
@@ -267,9 +269,16 @@ class ReplicaFetcher:
             await self._wake.wait()
             self._wake.clear()
             due = [self._following[identity].partition for identity in islice(self._to_subscribe, PARTITIONS_MAX)]
-            frame = self._next_frame(await last_crcs(due) if due else {})
+            frame = self._next_frame(await self._read_last_crcs(due) if due else {})
             if frame is not None:
                 await stream.send(encode(frame))
+
+    async def _read_last_crcs(self, due: list[Partition]) -> dict[TopicIdPartition, int | None]:
+        self.is_reading = True
+        try:
+            return await last_crcs(due)
+        finally:
+            self.is_reading = False
 
     def _next_frame(self, crcs: dict[TopicIdPartition, int | None]) -> FollowerFrame | None:
         for identity in crcs:

@@ -159,6 +159,10 @@ class ReplicaManager:
         """Return the followers that have opened a stream, but whose subscriptions (its second frame) are missing."""
         return frozenset(node_id for node_id, session in self._sessions.items() if session.received_frames < 2)
 
+    def reads_last_batches(self) -> bool:
+        """Return whether a fetcher is reading logs before it can subscribe."""
+        return any(fetcher.is_reading for fetcher in self._fetchers.values())
+
     def take_acked_bytes(self) -> dict[int, int]:
         """Return the bytes that each follower has acknowledged since the last call."""
         return {node_id: session.take_acked_bytes() for node_id, session in self._sessions.items()}

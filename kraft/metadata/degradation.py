@@ -80,6 +80,8 @@ class Measurements(Struct, frozen=True, kw_only=True, omit_defaults=True):
     write_load_ms: Milliseconds = 0
     """How long a modest disk would work on what this broker writes in a second."""
     lacks_descriptors: bool = False
+    reads_slowly: bool = False
+    """Whether its subscriptions have lately waited for its disk. No leader can send it records meanwhile."""
     lateness: Mapping[int, Lateness] = {}
     """The brokers that were late recently with the records that this one leads."""
 

@@ -257,9 +257,7 @@ async def test_compaction_after_a_crash_waits_for_no_other_replica() -> None:
         await until_compacted(cluster, 1)
 
 
-async def test_followers_with_slow_disks_delay_no_read_or_search_after_a_crash(monkeypatch) -> None:
-    # The followers hold up commits for seconds, which would move the leadership to one of the slow disks.
-    monkeypatch.setattr("ottla.kraft.metadata.soft_state.health_judge.LATE_MS", 60_000)
+async def test_followers_with_slow_disks_delay_no_read_or_search_after_a_crash() -> None:
     async with replicated_topic(NODES) as cluster:
         await cluster.fill(range(30))
         await cluster.cut_power(*NODES)
@@ -268,9 +266,12 @@ async def test_followers_with_slow_disks_delay_no_read_or_search_after_a_crash(m
         await cluster.start(*NODES)
         await cluster.offset_of(OffsetQuery.LATEST)
         assert cluster.registration.leader == 1
+        leader_epoch = cluster.registration.leader_epoch
         async with asyncio.timeout(1):
             assert await cluster.read() == RECORDS
             assert await cluster.offset_of(OffsetQuery.MAX_TIMESTAMP) in RECORDS
+        await cluster.until_in_sync()
+        assert (cluster.registration.leader, cluster.registration.leader_epoch) == (1, leader_epoch)
 
 
 async def test_a_scrub_position_with_a_further_field_keeps_its_contested_batches() -> None:

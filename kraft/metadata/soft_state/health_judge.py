@@ -4,8 +4,8 @@ A broker is slow if it exceeds an absolute limit, takes several times as long as
 seconds. So nothing is slow when all are, after a pause of the host, or because it has more to write than the peers.
 
 Probes miss faults that depend on the work, such as a link that drops only large messages. So the outcome counts, too:
-if commits wait for seconds, the fault is in the links to the late followers, or in the disk of a leader that alone is
-late.
+if commits wait for seconds, the fault is in the links to the late followers, unless they wait for their own disks, or
+in the disk of a leader that alone is late.
 
 A degradation ends when the fault has been absent for a waiting time, which doubles with each relapse.
 
@@ -239,7 +239,9 @@ def _held_up_commits(leader_id: int, brokers: Brokers, known: Health) -> list[De
     if leader_id in slow:
         return [Degradation(leader_id, Reason.SLOW_DISK)] if set(slow) - explained == {leader_id} else []
     return [
-        Degradation(min(leader_id, node_id), Reason.SLOW_LINK, max(leader_id, node_id))
+        Degradation(node_id, Reason.SLOW_DISK)
+        if brokers[node_id].reads_slowly
+        else Degradation(min(leader_id, node_id), Reason.SLOW_LINK, max(leader_id, node_id))
         for node_id in slow
         # Its disk explains the delay, and is compared with the other disks.
         if (brokers[node_id].sync_ms or 0) < LATE_SYNC_MS

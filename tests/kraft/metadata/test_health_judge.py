@@ -191,6 +191,12 @@ def test_a_slow_disk_explains_why_a_follower_is_late() -> None:
     assert brokers.report(4, slow, leading({1: 9000}), FAST) == {SLOW_DISK}
 
 
+def test_followers_that_wait_for_their_reads_do_not_cast_doubt_on_their_leader() -> None:
+    reading = Measurements(reads_slowly=True)
+    faults = Brokers().report(0.5, leading({2: 3000, 3: 3000}), reading, reading)
+    assert faults == {Degradation(2, Reason.SLOW_DISK), Degradation(3, Reason.SLOW_DISK)}
+
+
 def test_the_links_of_a_replaced_leader_stay_slow_for_a_while_if_its_successor_does_no_better() -> None:
     brokers, successor = Brokers(), leading({1: 9000, 3: 9000})
     brokers.report(0.5, leading({2: 3000, 3: 3000}), FAST, FAST)
