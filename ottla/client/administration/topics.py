@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from ottla.client.administration.calls import TIMEOUT_S, AdminCalls
+from ottla.client.administration.calls import AdminCalls
 from ottla.client.errors import raise_error
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
 from ottla.v1 import admin_pb2 as pb
@@ -83,11 +83,7 @@ async def delete_records(calls: AdminCalls, topic: str, partition: int, before_o
     request = pb.DeleteRecordsRequest(
         partitions=[pb.RecordsToDelete(topic=topic, partition=partition, before_offset=before_offset)]
     )
-    reply = await calls.view.call(
-        lambda stub, timeout: stub.DeleteRecords(request, timeout=timeout),
-        timeout_s=TIMEOUT_S,
-        node_id=await calls.leader(topic, partition),
-    )
+    reply = await calls.ask(lambda stub: stub.DeleteRecords, request, node_id=await calls.leader(topic, partition))
     raise_error(reply.partitions[0])
     return reply.partitions[0].log_start_offset
 
