@@ -134,10 +134,10 @@ site: setup      ## the documentation site, in build/site/html; fails on a broke
 	$(call install_step,$(INSTALL) --group site)
 	@$(BIN)/python -m docs.build_site
 
-screenshots: setup  ## the pictures of docs/guides/console.md; needs Chromium, pngquant and an idle machine
+screenshots: setup  ## the pictures of docs/operations/console.md; needs Chromium, pngquant and an idle machine
 	$(BIN)/python -m tests.integration.console.screenshots
 
-bench: setup     ## the figures of benchmarks/README.md
+bench: setup     ## the figures of docs/benchmarks.md
 	$(BIN)/python -m benchmarks.run
 
 bench-against: setup  ## this version and COMMIT=... in turn, ten pairs: the ratios, and whether any is too high

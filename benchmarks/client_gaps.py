@@ -1,6 +1,13 @@
-"""Measures each Kafka client's gap in a failover, and rewrites the table of results/clients.md.
+"""Measures each Kafka client's gap in a failover: `python -m benchmarks.client_gaps`.
 
-It runs the programs of the nightly failover test, each time with a new cluster. The host must be idle.
+It runs the programs of the nightly failover test, each time with a new cluster. It needs Java, Maven, Go, Node.js and
+an idle host. Each client runs a producer, a group member and an admin client. The producer sends a record 10 ms after
+each acknowledgement. The admin client creates a topic and asks for an offset, with pauses of 50 ms. One of three nodes
+is the controller, the leader and the coordinator. It is killed or stopped, and does not return.
+
+A cell has the longest time between two successes in seconds: the median and the maximum of the rounds. It includes the
+pauses, and a consumer's gap includes its producer's. All clients have their defaults, except that kafka-go's writer has
+`BatchSize: 1` and `RequireAll`. Admin clients that keep calling a dead node are replaced or refreshed after an error.
 """
 
 import argparse
@@ -12,7 +19,6 @@ from pathlib import Path
 from tests.compat.clients.failover import FAULTS, Failover, fail_over
 from tests.compat.clients.roles import TOOLCHAINS, Client, build
 
-PAGE = Path(__file__).parent / "results" / "clients.md"
 ROLES = ("produce", "consume", "admin")
 HEADER = f"| client | fault | {' | '.join(ROLES)} |\n{'| --- ' * (2 + len(ROLES))}|"
 
@@ -40,15 +46,13 @@ def main() -> None:
     """Measure all clients."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="failovers for each row")
-    rounds, rows = parser.parse_args().rounds, [HEADER]
+    rounds = parser.parse_args().rounds
+    print(HEADER)
     for name in TOOLCHAINS:
         with tempfile.TemporaryDirectory() as folder:
             client = build(name, Path(folder))
             for fault in FAULTS:
-                rows.append(measure_row(client, fault, rounds))
-                print(rows[-1], flush=True)
-    before, _, rest = PAGE.read_text(encoding="utf-8").partition(HEADER)
-    PAGE.write_text(before + "\n".join(rows) + "\n\n" + rest.partition("\n\n")[2], encoding="utf-8")
+                print(measure_row(client, fault, rounds), flush=True)
 
 
 if __name__ == "__main__":

@@ -1,8 +1,11 @@
 """Compares Ottla with Apache Kafka, with the same client on the same machine: `make compare`.
 
 It needs Java 17, Maven, an idle machine, and about ten minutes on two cores. Kafka needs minutes of load until its JIT
-compiler is done, so its first rounds are discarded. Both clusters then stay up and are measured in turn. The output is
-the table of benchmarks/results/kafka.md.
+compiler is done, so its first rounds are discarded. Both clusters then stay up and are measured in turn.
+
+A ratio is the median of the pairs' ratios. With `--franz-go`, that client sends and reads the batched records, and
+librdkafka the others. The rate of consuming is left out, because it measures the client. Latency is measured right
+after the bulk loads, so Ottla's p99 is lower on a quiet disk. The start does not include formatting Kafka's storage.
 """
 
 import argparse

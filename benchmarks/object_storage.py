@@ -1,30 +1,26 @@
 """Measures backups, restores and tiered storage, with SeaweedFS on loopback: `python -m benchmarks.object_storage`.
 
-It needs Go, `.ci/install seaweedfs`, an idle machine, and six times --gigabytes of free disk space. Each part replaces
-its section of benchmarks/results/object-storage.md, with the part's docstring as the text.
+It needs Go, `.ci/install seaweedfs`, an idle machine, and six times --gigabytes of free disk space. Each part prints
+its method and a table. Ratios are taken within pairs of measurements, after one pair for warming up.
 """
 
 import argparse
-import compileall
 import inspect
 import itertools
 import os
-import re
 import shutil
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import chdir, closing, contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
-from unittest.mock import patch
 from urllib.request import ProxyHandler, build_opener
 
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from benchmarks.against import IDLE_S, ROOT, other_version
 from benchmarks.clusters import TIMEOUT_S, ProcessCluster, ottla_cluster
 from benchmarks.compare import SETTLE_S, progress, summary
 from benchmarks.process_usage import cpu_s, peak_resident_mb, resident_mb
@@ -44,14 +40,6 @@ from ottla.local.cluster import LocalCluster
 from ottla.sync import Admin, Producer
 from ottla.v1 import admin_pb2 as pb
 
-RESULTS = Path(__file__).with_name("results") / "object-storage.md"
-INTRODUCTION = """# Backups and tiered storage
-
-`python -m benchmarks.object_storage` writes this page. Three nodes, their clients and SeaweedFS share the machine, so
-the store takes processor time from the nodes, and has none of the latency of a cloud's service. The tables have
-medians, and ranges in brackets. Ratios are taken within pairs of measurements, after one pair for warming up.
-"""
-BEFORE_OBJECT_STORAGE = "ca8bf907"
 NODE_IDS = range(1, REPLICAS + 1)
 RECORD_BYTES = 10_000
 NEVER_MS = 2**31 - 1
@@ -368,31 +356,6 @@ def measure_idle(setup: Setup) -> str:
     return "\n".join(lines)
 
 
-def measure_memory(setup: Setup) -> str:
-    """A node without a store.
-
-    An idle node is compared with one of the last commit that had no object storage.
-    """
-    modules: dict[Path, set[str]] = {}
-
-    def start_node(tree: Path) -> Figures:
-        with closing(ottla_cluster(Path(tempfile.mkdtemp(dir=setup.folder)), 1)) as nodes:
-            with chdir(tree), patch.dict(os.environ, PYTHONPATH=str(tree), PYTHONPROFILEIMPORTTIME="1"):
-                nodes.start()
-            time.sleep(IDLE_S)
-            modules[tree] = set(re.findall(r"^import time:.*\| +(\S+)$", nodes.log_file(1).read_text(), re.MULTILINE))
-            return {"memory, MB": resident_mb(nodes.pids[0]), "imports": len(modules[tree])}
-
-    # Compiling a module leaves memory behind.
-    for package in ROOT.glob("*/__init__.py"):
-        compileall.compile_dir(package.parent, quiet=1)
-    with other_version(BEFORE_OBJECT_STORAGE) as before:
-        table = compared(setup, {"before": partial(start_node, before.tree), "now": partial(start_node, ROOT)})
-    added = modules[ROOT] - modules[before.tree]
-    packages = ", ".join(sorted({f"`{module.partition('.')[0]}`" for module in added}))
-    return f"{table}\n\nThe {len(added)} new imports are modules of: {packages}."
-
-
 PARTS = {
     "produce": measure_produce,
     "latency": measure_latency,
@@ -401,17 +364,7 @@ PARTS = {
     "restore": measure_restore,
     "replace": measure_replace,
     "idle": measure_idle,
-    "memory": measure_memory,
 }
-
-
-def write_section(page: Path, docstring: str, results: str) -> None:
-    """Add a part's section to the page, or replace it."""
-    heading, _, text = docstring.partition(".\n")
-    existing = page.read_text(encoding="utf-8").split("\n## ")[1:] if page.exists() else []
-    sections = {section.partition("\n")[0]: section for section in existing}
-    sections[heading] = f"{heading}\n{text}\n\n{results}\n"
-    page.write_text("\n## ".join([INTRODUCTION, *sections.values()]), encoding="utf-8")
 
 
 def main() -> None:
@@ -421,7 +374,6 @@ def main() -> None:
     parser.add_argument("--gigabytes", type=float, default=5, help="for restore and replace; read uses tenths of it")
     parser.add_argument("--seconds", type=float, default=10, help="for latency and idle; produce takes 40 %% of it")
     parser.add_argument("--pairs", type=int, default=3, help="measurements of each ratio")
-    parser.add_argument("--out", type=Path, default=RESULTS, metavar="FILE", help="another page for the results")
     options = parser.parse_args()
     if unknown := set(options.parts) - PARTS.keys():
         parser.error(f"there is no part {', '.join(sorted(unknown))}: use {', '.join(PARTS)}")
@@ -437,8 +389,7 @@ def main() -> None:
             with tempfile.TemporaryDirectory(dir=root) as folder:
                 setup = Setup(Path(folder), store, generator, options.gigabytes * 1e9, options.seconds, options.pairs)
                 results = PARTS[name](setup)
-            print(results, flush=True)
-            write_section(options.out, inspect.getdoc(PARTS[name]) or "", results)
+            print(f"{inspect.getdoc(PARTS[name])}\n\n{results}\n", flush=True)
 
 
 if __name__ == "__main__":

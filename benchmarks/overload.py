@@ -1,7 +1,8 @@
 """Offers more than a cluster can serve: `python -m benchmarks.overload`. It needs Go, Linux and two idle cores.
 
 The load generator has the last core, and the three nodes share the others. Otherwise a generator that is starved would
-look like a cluster that copes. The output is the table of benchmarks/results/grpc.md.
+look like a cluster that copes. It measures the capacity with 512 callers, and then offers multiples of it on 30
+connections. A call has a deadline of 5 s, and is not repeated.
 """
 
 import argparse

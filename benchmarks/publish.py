@@ -1,7 +1,8 @@
 """Measures many small requests: `python -m benchmarks.publish`. It needs Go, an idle machine and four minutes.
 
 Each load gets new clusters of three nodes, which are measured in turn. etcd and NATS JetStream take part if `etcd` and
-`nats-server` are on the PATH. The output is the tables of benchmarks/results/grpc.md.
+`nats-server` are on the PATH. etcd gets a `Put` for each record, and NATS has one stream with `sync_interval: always`,
+so that it fsyncs, too. The callers share one connection to each node; one stream or a batching publisher uses one node.
 """
 
 import argparse

@@ -1,10 +1,14 @@
 """Compares `Read` with `Consume`: `python -m benchmarks.read`. It needs Go, an idle machine and three minutes.
 
-NATS JetStream takes part if `nats-server` is on the PATH. `--write` renews the tables of benchmarks/results/read.md.
+NATS JetStream takes part if `nats-server` is on the PATH. It has one stream, and its readers are ordered consumers.
+Ten readers share a connection, and the connections go to the nodes in turn.
+
+In the fan-out, every reader receives all records of one partition; with `Consume`, each has its own group. The readers'
+share is the difference from the same producer without readers. In the replay, one reader reads six partitions, and the
+time begins with its first record. Idle readers wait at the end of six partitions.
 """
 
 import argparse
-import re
 import shutil
 import subprocess
 import tempfile
@@ -24,7 +28,6 @@ from benchmarks.compare import progress, summary
 from benchmarks.publish import LOADS, Load, build_callers, run_program
 from benchmarks.workloads import PARTITIONS, REPLICAS, create_topic
 
-PAGE = ROOT / "benchmarks/results/read.md"
 FAN_OUT_READERS, FAN_OUT_RATE, FAN_OUT_S = 30, 20, 4
 IDLE_READERS, IDLE_S = 1000, 20
 """The time covers two keepalives of each reader."""
@@ -64,11 +67,9 @@ def _jetstream(folder: Path) -> Iterator[Cluster]:
 
 
 def check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
-    """Exit with an error if --runs, --scale or --write cannot be used as given."""
+    """Exit with an error if --runs or --scale cannot be used as given."""
     if options.runs < 1 or options.scale < 0.1:
         parser.error("--runs must be at least 1, and --scale at least 0.1")
-    if options.write and not shutil.which("nats-server"):
-        parser.error("the page has rows for NATS JetStream: put `nats-server` on the PATH")
 
 
 def available_systems() -> list[Callable[[Path], AbstractContextManager[Cluster]]]:
@@ -164,18 +165,11 @@ def figures_table(load: str, columns: Mapping[str, Figures]) -> str:
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 
 
-def replace_table(page: Path, number: int, table: str) -> None:
-    """Renew one of the tables of a page, which are counted from 0."""
-    text = page.read_text("utf-8")
-    page.write_text(text.replace(re.findall(r"(?m)(?:^\|.*\n)+", text)[number], table), "utf-8")
-
-
 def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("loads", nargs="*", metavar="LOAD", help=f"any of {', '.join(READ_LOADS)}; default: all")
     parser.add_argument("--runs", type=int, default=3, help="measurements of the fan-out and the replay")
     parser.add_argument("--scale", type=float, default=1, help="a factor for the durations and the backlog")
-    parser.add_argument("--write", action="store_true", help=f"replace the tables of these loads in {PAGE.name}")
     options = parser.parse_args()
     if unknown := set(options.loads) - set(READ_LOADS):
         parser.error(f"there is no load {', '.join(sorted(unknown))}: use {', '.join(READ_LOADS)}")
@@ -194,8 +188,6 @@ def main() -> None:
                 clusters = [running.enter_context(system(Path(folder, str(n)))) for n, system in enumerate(systems)]
                 table = READ_LOADS[name](ReadBenchmark(program, clusters, options.runs, options.scale))
             print(table, flush=True)
-            if options.write:
-                replace_table(PAGE, list(READ_LOADS).index(name), table)
 
 
 if __name__ == "__main__":

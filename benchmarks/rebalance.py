@@ -2,6 +2,7 @@
 
 The benchmark measures the time from the moment at which members join or leave until each partition is assigned to one
 member, and all members have the newest generation or epoch. With `--bootstrap`, any broker can be measured.
+The members are plain connections that send a heartbeat every second; real clients also need time to commit.
 """
 
 import argparse

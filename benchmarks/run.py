@@ -1,4 +1,4 @@
-"""Measures the main figures of benchmarks/README.md in one run, on a new local cluster: `make bench`.
+"""Measures memory, throughput, latency and failover with the SDK, on a new local cluster: `make bench`.
 
 The machine should be idle. Compare figures only within one run, because machines differ.
 """

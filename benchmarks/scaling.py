@@ -1,6 +1,7 @@
 """Draws how cost grows with partitions, connections and nodes: `python -m benchmarks.scaling`.
 
-It needs Go, an idle machine and about four minutes. The output is the second part of benchmarks/results/scaling.md.
+It needs Go, an idle machine and about four minutes. Each point is one load, which includes connecting. The producers
+together buffer 16 MiB, so more partitions or producers mean smaller batches.
 """
 
 import argparse

@@ -1,6 +1,8 @@
 """Compares `Pull` with `Consume` as a job queue: `python -m benchmarks.workers`. It needs Go and an idle machine.
 
-NATS JetStream takes part if `nats-server` is on the PATH. `--write` renews the tables of benchmarks/results/workers.md.
+NATS JetStream takes part if `nats-server` is on the PATH. In each run, a new group works on a stored backlog. A run
+begins with the first finished job, and ends after four seconds or 50,000 jobs. With `Consume` and NATS, a worker does
+not wait for its acknowledgements. With `Pull`, it acknowledges a response as a whole, and waits for the commit.
 """
 
 import argparse
@@ -10,12 +12,10 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
-from benchmarks.against import ROOT
 from benchmarks.compare import progress
 from benchmarks.publish import LOADS, build_callers, run_program
-from benchmarks.read import Cluster, available_systems, check_options, figures_table, filled_topic, replace_table
+from benchmarks.read import Cluster, available_systems, check_options, figures_table, filled_topic
 
-PAGE = ROOT / "benchmarks/results/workers.md"
 BACKLOG, SECONDS = 50_000, 4
 WORKER_LOADS = {
     "60 workers, 50 ms per job": {"workers": 60, "prefetch": 1, "work-ms": 50},
@@ -58,7 +58,6 @@ def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=3, help="measurements of each load and API")
     parser.add_argument("--scale", type=float, default=1, help="a factor for the duration and the backlog")
-    parser.add_argument("--write", action="store_true", help=f"replace the tables in {PAGE.name}")
     options = parser.parse_args()
     check_options(parser, options)
     return options
@@ -73,12 +72,9 @@ def main() -> None:
         for number, system in enumerate(available_systems()):
             cluster = running.enter_context(system(Path(folder, str(number))))
             queues |= _filled_queues(program, cluster, options.scale)
-        for number, load in enumerate(WORKER_LOADS):
+        for load in WORKER_LOADS:
             progress(load)
-            table = _measure(program, queues, load, options.runs)
-            print(table, flush=True)
-            if options.write:
-                replace_table(PAGE, number, table)
+            print(_measure(program, queues, load, options.runs), flush=True)
 
 
 if __name__ == "__main__":

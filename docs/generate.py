@@ -1,17 +1,14 @@
 """Generates the parts of the documents that come from the code (`make docs`)."""
 
-import posixpath
 import re
 import sys
-import tomllib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
-from docs import messages, openapi, tour, transcripts
+from docs import host_nodes, limits, messages, metrics, openapi, python_api, scenarios, tour, transcripts
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.node_config import NOT_KEYS, NodeConfig
 from ottla.cluster.settings.sources import environment_name
@@ -30,10 +27,8 @@ from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED
 
 TARGET = Path(__file__).parent / "reference/configuration.md"
-KAFKA = Path(__file__).parent / "reference/kafka.md"
+KAFKA = Path(__file__).parent / "reference/kafka-apis.md"
 RIGHTS = Path(__file__).parent / "reference/required-rights.md"
-INDEX = Path(__file__).parent / "README.md"
-INDEX_BEGIN = "<!-- `make docs` generates the rest from site.toml -->\n"
 RIGHTS_BEGIN = "<!-- rights table -->"
 TABLE_BEGIN, TABLE_END = "<!-- api table -->", "<!-- end of the table -->"
 
@@ -53,11 +48,11 @@ A node reads its settings from the following sources; later ones override earlie
 `ottla server --config`, the environment, `--set key=value`. In the environment, `node.id` is `OTTLA_NODE_ID`: add the
 prefix `OTTLA_`, use upper case, and replace `.` with `_`. In a TOML file write `"node.id" = 1`, or use tables
 (`[node]`, then `id = 1`). A file whose name ends with `.properties` has Kafka's format. Both can be
-[saved in the usual ways](platforms.md#text-files).
+[saved in the usual ways](limits.md#text-files).
 
 Every `OTTLA_*` variable must be a setting, except those of Ottla's clients, compose files and tests (such as
 `OTTLA_BOOTSTRAP` and `OTTLA_HOST`) and those that Kubernetes derives from the names of services (such as `OTTLA_PORT`
-and `OTTLA_SERVICE_HOST`). A node [translates](kafka-configuration.md) the `KAFKA_*` variables of a Kafka node.
+and `OTTLA_SERVICE_HOST`). A node [translates](../kafka/brokers.md) the `KAFKA_*` variables of a Kafka node.
 Otherwise such a variable has no effect, and the node logs a warning with Ottla's name for it.
 
 The settings of topics and brokers can also be changed at runtime; these values are stored in the cluster's metadata.
@@ -66,8 +61,8 @@ settings, the default. `ottla topics configs TOPIC` shows each value with its so
 `ottla groups configs GROUP`.
 
 The following settings come only from the metadata (topic, then cluster), and never from a single broker's settings or
-file, because the controller and every replica must use the same value ([decision
-0006](../decisions/0006-safety-keys.md)):
+file, because the controller and every replica must use the same value
+([why](../design/consensus.md#settings-of-the-whole-cluster)):
 {safety}.
 There is one exception: the node that forms the cluster copies them from its file into the metadata.
 
@@ -77,14 +72,15 @@ Ottla rejects Kafka values that it does not support.
 
 With Ottla's defaults, nothing expires unless you set a retention. With Kafka's, records and the offsets of idle groups
 are deleted after seven days, and a new share group skips the records that are waiting. The tables show both values
-where they differ. [Retention](../guides/operations/retention.md) says how a cluster chooses, and how to change it.
+where they differ. [Retention](../operations/topics.md#kafkas-defaults) says how a cluster chooses, and how to change
+it.
 """
 
 NODE = """
 ## Nodes
 
 These settings cannot be changed while the node runs, except that SIGHUP
-[reloads the `ssl.*` keys](../guides/tls.md#renewal).
+[reloads the `ssl.*` keys](../operations/security.md#renewal).
 `listener.name.<name>.<key>` overrides a key for one listener, with its name in lower case. This works for the keys that
 begin with `ssl.`, `sasl.`, `max.connection`, `connections.max.` and `connection.failed.`.
 
@@ -253,7 +249,7 @@ def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def kafka_page() -> str:
-    """Return docs/reference/kafka.md with its table of APIs updated."""
+    """Return docs/reference/kafka-apis.md with its table of APIs updated."""
     text = KAFKA.read_text(encoding="utf-8")
     before, _, rest = text.partition(TABLE_BEGIN)
     after = rest.partition(TABLE_END)[2]
@@ -290,34 +286,22 @@ def messaging_page() -> str:
     return "".join(parts).rstrip("\n") + "\n"
 
 
-def index_page() -> str:
-    """Return docs/README.md, which shows the site's navigation to those who read the pages in the repository."""
-    sections = tomllib.loads((INDEX.parent / "site.toml").read_text("utf-8"))["project"]["nav"]
-    parts = [f"\n## {title}\n\n{_links(pages, '')}" for section in sections for title, pages in section.items()]
-    return INDEX.read_text("utf-8").partition(INDEX_BEGIN)[0] + INDEX_BEGIN + "".join(parts)
-
-
-def _links(entries: Sequence[Mapping[str, Any]], indent: str) -> str:
-    lines = []
-    for title, target in (item for entry in entries for item in entry.items()):
-        if not isinstance(target, str):
-            lines.append(f"{indent}- {title}\n{_links(target, indent + '    ')}")
-        elif target != "docs/README.md":
-            lines.append(f"{indent}- [{title}]({posixpath.relpath(target, 'docs')})\n")
-    return "".join(lines)
-
+PAGES: dict[Path, Callable[[], str]] = {
+    TARGET: document,
+    KAFKA: kafka_page,
+    RIGHTS: rights_page,
+    host_nodes.TARGET: host_nodes.page,
+    limits.TARGET: limits.page,
+    messages.TARGET: messaging_page,
+    metrics.TARGET: metrics.page,
+    openapi.TARGET: openapi.openapi_document,
+    python_api.TARGET: python_api.page,
+    scenarios.TARGET: scenarios.page,
+    tour.TARGET: tour.tour_page,
+}
+"""Each generated page and its function, apart from the transcripts, which need a simulation."""
 
 if __name__ == "__main__":
-    pages = {
-        INDEX: index_page(),
-        TARGET: document(),
-        KAFKA: kafka_page(),
-        RIGHTS: rights_page(),
-        messages.TARGET: messaging_page(),
-        openapi.TARGET: openapi.openapi_document(),
-        tour.TARGET: tour.tour_page(),
-        transcripts.TARGET: transcripts.transcripts_page(),
-    }
-    for path, text in pages.items():
-        path.write_text(text, encoding="utf-8")
+    for path, page in (PAGES | {transcripts.TARGET: transcripts.transcripts_page}).items():
+        path.write_text(page(), encoding="utf-8")
         sys.stdout.write(f"wrote {path}\n")

@@ -12,7 +12,8 @@ HEAD = """\
 # MessagingService reference
 
 `make docs` generates this page from [`messaging.proto`](../../proto/ottla/v1/messaging.proto). Do not edit it; a test
-compares it with the file. The [gRPC guide](../guides/grpc.md) explains how to use the calls, with example programs.
+compares it with the file. The [manual](../grpc/connect.md) explains how to use the calls, with example programs.
+`Record` and `Header` are in [`log.proto`](../../proto/ottla/v1/log.proto).
 
 """
 
@@ -40,7 +41,8 @@ def things(text: str) -> Iterator[Thing]:
         if line.startswith("//"):
             comment.append(line.removeprefix("//").strip())
             continue
-        told, comment = " ".join(comment), []
+        # An empty comment line separates paragraphs, which only the comment of a whole definition can have.
+        told, comment = " ".join(each or "\n\n" for each in comment).replace(" \n\n ", "\n\n"), []
         if begins := BEGIN.fullmatch(line):
             assert found is None, line
             found = Thing(begins[1], begins[2], told, [])

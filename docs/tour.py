@@ -1,4 +1,4 @@
-"""Copies functions from the source into the code blocks of docs/concepts/tour.md."""
+"""Copies functions from the source into the code blocks of docs/design/tour.md."""
 
 import ast
 import re
@@ -6,7 +6,7 @@ from pathlib import Path
 from textwrap import dedent
 
 ROOT = Path(__file__).parents[1]
-TARGET = ROOT / "docs/concepts/tour.md"
+TARGET = ROOT / "docs/design/tour.md"
 EXCERPT = re.compile(r"(?P<head><!-- (?P<name>\w+) from (?P<path>\S+) -->\n\n```python\n).*?```", re.DOTALL)
 
 

@@ -1,4 +1,4 @@
-"""Generates the transcripts of docs/concepts/transcripts.md: it runs three simulated nodes, and notes what they do.
+"""Generates the transcripts of docs/reference/transcripts.md: it runs three simulated nodes, and notes what they do.
 
 The sentences of the page are written by hand. A comment such as `<!-- election from "RequestVote" -->` precedes each
 code block, and names the transcript and a text in the block's first line. The block ends where the next one begins.
@@ -39,7 +39,7 @@ from ottla.simulator.cluster import FOUNDING_S, SimCluster, until
 from ottla.simulator.loop import simulate
 from ottla.simulator.network import SimPeerNetwork
 
-TARGET = Path(__file__).parent / "concepts/transcripts.md"
+TARGET = Path(__file__).parent / "reference/transcripts.md"
 BLOCK = re.compile(
     r'(?P<head><!-- (?P<name>[\w ]+) from "(?P<first>[^"]+)" -->\n\n```text\n)(?P<lines>.*?)```', re.DOTALL
 )

@@ -65,7 +65,7 @@ async def continue_as_only_voter(store: RaftStore, node_id: int, address: str, r
     """Make the node of this store the only voter, durably. Returns the previous content of its log.
 
     The new term has its own id. It shows other nodes that they have applied entries which this log lacks. They then
-    keep the logs of partitions that this log does not contain (decision 0025).
+    keep the logs of partitions that this log does not contain (docs/design/consensus.md#lost-metadata).
 
     Raises the store's errors.
     """

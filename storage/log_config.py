@@ -13,7 +13,7 @@ while a node copies it, other requests wait.
 """
 ABOVE_MAXIMUM_REMEDY = (
     f"no topic accepts more than {MAX_MESSAGE_BYTES} bytes, even if a larger limit was requested; send fewer records "
-    "at a time, compress them, or keep large values in an object store (docs/guides/large-values.md)"
+    "at a time, compress them, or keep large values in an object store (docs/python/clients.md#large-values)"
 )
 MAX_BATCH_BYTES = MAX_MESSAGE_BYTES + (64 << 10)
 """The largest record batch in any log. Records that a group retries or gives up are copied to another topic with some

@@ -1,7 +1,8 @@
 """Measures how long producers wait when a node fails, and draws docs/reports/failover-gaps.svg.
 
 It runs `ottla chaos run` in rounds of a minute. Finished rounds stay in --out, so an interrupted run continues. The
-host must be idle.
+host must be idle. Two producers send 100 records a second each. Kills are 2.2 s apart: if a node is killed as soon as
+the previous one is back, clients are often still waiting to reconnect.
 """
 
 import argparse

@@ -1,4 +1,9 @@
-"""Runs the long chaos tests: about six hours on two cores. Results stay in --out, so an interrupted run continues."""
+"""Runs the long chaos tests: about six hours on two cores. Results stay in --out, so an interrupted run continues.
+
+The tests with three and five nodes require 200 acknowledgements a second outside failovers, and fail on a host that is
+too busy for that. So `.ci/nightly` runs only the power losses and full disks. A few simulated seeds are inconclusive,
+because a network fault hits a link that carries nothing.
+"""
 
 import argparse
 import json

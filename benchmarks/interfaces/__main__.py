@@ -1,6 +1,7 @@
 """Times each operation through each interface: `python -m benchmarks.interfaces`. It needs an idle machine.
 
-kcat takes part if it is on the PATH. `--write` renews the table of benchmarks/results/interfaces.md.
+kcat takes part if it is on the PATH. Topics have six partitions, and each record has its own key. A row handles between
+200 and 200,000 small records, and at most 2,000 large ones.
 """
 
 import argparse
@@ -17,16 +18,13 @@ from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
 
-from benchmarks.against import ROOT
 from benchmarks.compare import progress, rounded
 from benchmarks.interfaces import calls, commands, libraries
 from benchmarks.interfaces.trial import Case, Trial
-from benchmarks.read import replace_table
 from ottla.client.blocking.background_loop import background
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 
-PAGE = ROOT / "benchmarks/results/interfaces.md"
 SMALL_BYTES, LARGE_BYTES = 200, 30_000
 BULK, SOME, FEW, SINGLE = 200_000, 30_000, 2000, 200
 """Numbers of small records, which take about a second each."""
@@ -134,12 +132,9 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("pattern", nargs="?", default="", help='a regular expression for rows, as "read: .*HTTP"')
     parser.add_argument("--runs", type=int, default=3, help="measurements of each row and size, taken in turn")
     parser.add_argument("--scale", type=float, default=1, help="a factor for the numbers of records")
-    parser.add_argument("--write", action="store_true", help=f"replace the table in {PAGE.name}")
     options = parser.parse_args()
     if options.runs < 1 or options.scale < 0.02:
         parser.error("--runs must be at least 1, and --scale at least 0.02")
-    if options.write and (options.pattern or not shutil.which("kcat")):
-        parser.error("the page has all rows: give no pattern, and put `kcat` on the PATH")
     return options
 
 
@@ -158,9 +153,7 @@ def main() -> None:
                 progress(f"{case.operation}: {case.interface}")
                 for size in (SMALL_BYTES, LARGE_BYTES):
                     trials[case, size].append(_measure(case, clusters[case.is_secure], size, options.scale))
-    print(table := _table(cases, trials), end="")
-    if options.write:
-        replace_table(PAGE, 0, table)
+    print(_table(cases, trials), end="")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A replacement for `grpc.aio.server()` that takes the events of gRPC's C core in bursts (docs/decisions, 0059).
+"""A replacement for `grpc.aio.server()` that takes the events of gRPC's C core in bursts (docs/design/listeners.md).
 
 The core does HTTP/2, flow control and deadlines. It reports everything as an event in a completion queue: a new call,
 the end of a batch of operations, a cancellation. Each event has a tag, which here is the function that handles it.

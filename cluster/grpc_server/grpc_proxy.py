@@ -2,7 +2,7 @@
 
 The library accepts connections in its own threads and cannot limit them by address, so one client could stall the node
 with handshakes. The proxy gives such a listener the limits and the TLS of the other listeners. The library's server
-listens on a Unix socket, and serves only the calls of the proxy's connections (docs/decisions, 0045).
+listens on a Unix socket, and serves only the calls of the proxy's connections (docs/design/listeners.md#tls).
 
 If the listener requires logins, the proxy holds a connection's bytes until `ReadBudget` lets them pass, or until one of
 its calls has logged in. After that it never slows the connection, but closes it if it floods the node with calls that

@@ -5,7 +5,7 @@ requests build on it. Transactions, share groups, object storage and messaging a
 their callbacks. `_metadata_changed` and `_connect_events` show in which order the parts react.
 
 Time comes from the event loop, and all other external dependencies come through `BrokerEnvironment`, so that the
-simulator runs this same class (docs/contributing/simulator.md).
+simulator runs this same class (docs/design/tools.md#the-simulator).
 """
 
 # The lambdas refer to parts that do not exist yet.

@@ -114,7 +114,7 @@ class NodeAccess:
             await create_first_admin(broker.config, broker.admin)
         mechanisms = {name for listener in self._security.listeners.values() for name in listener.sasl.mechanisms}
         if mechanisms and OAUTHBEARER not in mechanisms and not broker.image.scram_credentials:
-            log.info("the cluster has no users yet: nobody can log in; see docs/guides/authentication.md")
+            log.info("the cluster has no users yet: nobody can log in; see docs/operations/security.md#logins")
         self._logins.users.mark_loaded()
         self.ready.set()
 

@@ -71,14 +71,15 @@ class NodeSecurity:
         if config.is_insecure_by_image:
             raise ConfigurationError(
                 f"PEER://{peer.address} {reason}, so anyone who can reach it could bypass this node's logins and ACLs. "
-                "Add PEER:SSL to listener.security.protocol.map (docs/guides/tls.md); on a network that you trust, set "
+                "Add PEER:SSL to listener.security.protocol.map (docs/operations/security.md); on a network that you "
+                "trust, set "
                 "OTTLA_ALLOW_INSECURE_LISTENERS=true"
             )
         if not self._protocols[PEER].uses_tls:
             log.warning(
                 "the peer listener has no TLS: anyone who can reach it has full access without logging in",
                 address=peer.address,
-                hint="add PEER:SSL to listener.security.protocol.map; see docs/guides/tls.md",
+                hint="add PEER:SSL to listener.security.protocol.map; see docs/operations/security.md",
             )
 
     @property

@@ -54,7 +54,7 @@ class StorageDependencies(NamedTuple):
     def require_url(self) -> str:
         """Return the cluster's object store. Raises InvalidRequestError."""
         if not self.url:
-            raise InvalidRequestError(f"this cluster has no object store: set {URL_KEY} (docs/guides/backup.md)")
+            raise InvalidRequestError(f"this cluster has no object store: set {URL_KEY} (docs/operations/backups.md)")
         return self.url
 
     def setting(self, key: str) -> Any:

@@ -1,7 +1,8 @@
 """Finds routes through other nodes to the peers whose links are silent. Pure.
 
 In a partial network partition, no controller may reach all brokers directly. It would fence those that it cannot reach,
-although they could replicate to each other. So other nodes relay Raft messages and requests (decision 0060).
+although they could replicate to each other. So other nodes relay Raft messages and requests
+(docs/design/consensus.md#silent-links).
 
 This is path-vector routing on demand. A node pings each peer once a second. A ping names the peers that have not
 answered lately, and its answer has the other node's routes to them. In a healthy cluster, both are empty.

@@ -1,7 +1,8 @@
 """The position up to which this node has applied the metadata log, stored next to its partition logs.
 
-It distinguishes logs whose partitions were deleted from logs whose metadata was lost (decision 0025). The metadata
-log cannot do that: it starts over when the cluster is recovered without this node.
+It distinguishes logs whose partitions were deleted from logs whose metadata was lost
+(docs/design/consensus.md#lost-metadata). The metadata log cannot do that: it starts over when the cluster is recovered
+without this node.
 
 The position is stored in every new term, because restored voters lack the later terms. After a loss of metadata it is
 "unknown" while a log could not be read or renamed, or has records that are neither committed again nor set aside. The

@@ -1,7 +1,8 @@
 """Sets records aside as a stray log before a follower truncates them, if they may have been acknowledged.
 
 After an ordinary failover the new leader has all acknowledged records, so followers truncate without a copy
-(decision 0025). The same rule applies to the records after a hole, which a start has cut off (`storage/log_recovery`).
+(docs/design/consensus.md#lost-metadata). The same rule applies to the records after a hole, which a start has cut off
+(`storage/log_recovery`).
 
 Records may have been acknowledged in three cases:
 

@@ -3,7 +3,8 @@
 A producer sends further batches before it sees the response to the first. If the first is refused for a passing reason,
 such as a lapsed lease, the next one would meet a gap in the sequence. librdkafka then raises its epoch and sends all
 its unacknowledged batches as new ones, including those that are in a log. So the batch that follows a failed one on
-its connection is refused, too, with an error after which clients retry unchanged and in order (docs/decisions, 0049).
+its connection is refused, too, with an error after which clients retry unchanged and in order
+(docs/design/storage.md#failed-batches).
 
 Each failure refuses one attempt. A producer that sends the batch again without the failed one has given that up, and
 gets OUT_OF_ORDER_SEQUENCE_NUMBER as from Kafka. Any other gap gets that code at once in the first leader epoch, and

@@ -168,7 +168,7 @@ def _existing_directory(used: list[str], preferred: str, expected: str) -> DataD
     if expected not in used:
         warnings.append(
             f"{expected} is not used, because this node already has data in {path}. To change that, stop the node and "
-            "move its files (docs/reference/kafka-configuration.md#the-data-directory)"
+            "move its files (docs/kafka/brokers.md#the-data-directory)"
         )
     return DataDirectory(path, tuple(warnings))
 
@@ -180,5 +180,5 @@ def refuse_kafka_data(files: NodeFiles, *folders: str) -> None:
             raise ConfigurationError(
                 f"{folder} has data of Apache Kafka ({_KAFKA_META_FILE}), which Ottla cannot read; nothing was "
                 "changed. Use an empty folder or a new volume, and copy the records with MirrorMaker 2 "
-                "(docs/guides/move-from-kafka.md)"
+                "(docs/kafka/migration.md)"
             )

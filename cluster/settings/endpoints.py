@@ -52,7 +52,7 @@ def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
             raise ConfigurationError(
                 f"{key}: {name} is not a listener; names are PEER, GRPC, KAFKA and HTTP; the last three may have "
                 f"a suffix after an underscore (GRPC_HOST). Kafka's names are translated only together with "
-                f"process.roles and controller.listener.names (docs/reference/kafka-configuration.md)"
+                f"process.roles and controller.listener.names (docs/kafka/brokers.md)"
             )
         if name in endpoints:
             raise ConfigurationError(f"{key}: {name} is listed twice")

@@ -32,7 +32,7 @@ _LISTENER = re.compile(r"([\w-]+)://(.*):(\d{1,5})", re.ASCII)
 _CONTROLLER_NAMES, _INTER_BROKER_NAME = "controller.listener.names", "inter.broker.listener.name"
 _VOTERS, _BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
 _PROTOCOL_MAP = "listener.security.protocol.map"
-_USE_OWN_SETTINGS = "give a secure node Ottla's own settings (docs/reference/kafka-configuration.md#secure-clusters)"
+_USE_OWN_SETTINGS = "give a secure node Ottla's own settings (docs/kafka/brokers.md#secure-clusters)"
 _INTERNAL_TOPICS = {
     "offsets.topic.replication.factor": "the offsets of groups",
     "transaction.state.log.replication.factor": "the states of transactions",
@@ -173,7 +173,7 @@ class _Translator:
         if self._value("zookeeper.connect"):
             self._risks.append(
                 "Ottla does not use ZooKeeper, so this node runs alone, as a cluster of one. Other brokers with the "
-                "same ZooKeeper would be separate clusters (docs/reference/kafka-configuration.md#zookeeper)"
+                "same ZooKeeper would be separate clusters (docs/kafka/brokers.md#zookeeper)"
             )
         if quorum := self._take(_VOTERS) + self._take(_BOOTSTRAP):
             self._refuse_voters_without_roles(quorum)

@@ -102,7 +102,7 @@ def with_kafka_variables(
         warnings.append(
             f"the KAFKA_* variables have no effect, because the data in {default} was created without them: the node "
             "starts as before. To use them, move the data or start empty "
-            "(docs/reference/kafka-configuration.md#when-the-variables-count)"
+            "(docs/kafka/brokers.md#when-the-variables-count)"
         )
     else:
         warnings += [

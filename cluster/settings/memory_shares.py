@@ -3,7 +3,7 @@
 From 512 MB on, all shares together and an idle node fit into the limit, in a cluster of up to five nodes. That includes
 the reserves of `SharedLimit` and the spare room of `CallQueue`. So a share can only grow if another one shrinks:
 tests/cluster/settings/test_memory_shares.py adds them up. On smaller nodes, the minimums keep each kind of work
-possible, and the sum exceeds the limit. docs/guides/operations/memory.md lists what is not counted.
+possible, and the sum exceeds the limit. docs/reference/limits.md#memory lists what is not counted.
 """
 
 from collections.abc import Collection

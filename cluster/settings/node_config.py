@@ -52,7 +52,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
     sasl_enabled_mechanisms: Annotated[
         str,
         Meta(
-            description="Comma-separated [mechanisms](../guides/authentication.md) of SASL listeners: SCRAM-SHA-256, "
+            description="Comma-separated [mechanisms](../operations/security.md) of SASL listeners: SCRAM-SHA-256, "
             "SCRAM-SHA-512, PLAIN, OAUTHBEARER. Empty: both SCRAM mechanisms, PLAIN on SASL_SSL, and OAUTHBEARER if a "
             "JWKS is set. On gRPC and HTTP, SCRAM or PLAIN enables Basic auth, and OAUTHBEARER enables Bearer."
         ),
@@ -111,8 +111,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         str,
         Meta(
             pattern=r"^[^:\x00-\x1f]{1,255}$",
-            description="The name of the [first user](../guides/authentication.md#the-first-administrator). Add it to "
-            "`super.users`, too.",
+            description="The name of the [first user](../operations/security.md#logins). Add it to `super.users`, too.",
         ),
     ] = "admin"
     first_admin_password: Annotated[
@@ -128,14 +127,14 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         bool,
         Meta(
             description="Whether a node that last ran with logins or an authorizer may "
-            "[start without them](../guides/authentication.md#removing-logins-or-the-authorizer). Set it for one start."
+            "[start without them](../operations/security.md#remove-logins-or-the-authorizer). Set it for one start."
         ),
     ] = False
     audit_log_destination: Annotated[
         str,
         Meta(
             pattern="^(auto|file|topic|none)$",
-            description="Where the [audit log](../guides/authentication.md#audit-log) goes. "
+            description="Where the [audit log](../operations/security.md#audit-log) goes. "
             "`topic` is `__audit_log`. `auto` is "
             "`file` on a node with TLS, SASL or an authorizer, and `none` otherwise.",
         ),
@@ -442,7 +441,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             pattern=r"^(|standard|org\.apache\.kafka\.metadata\.authorizer\.StandardAuthorizer)$",
             description="Set it to `standard` (or Kafka's class name) to check every request against "
-            "[ACLs](../guides/authorization.md). Empty: every client may do everything. "
+            "[ACLs](../operations/access.md). Empty: every client may do everything. "
             "Use the same value on all nodes.",
         ),
     ] = ""

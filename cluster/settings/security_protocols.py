@@ -88,7 +88,7 @@ def refuse_insecure_listeners(config: NodeConfig) -> None:
     if exposed and not config.allow_insecure_listeners:
         raise ConfigurationError(
             f"other machines could reach an insecure listener: {'; '.join(exposed)}. Listen on 127.0.0.1, or use "
-            f"SASL_SSL or SSL with ssl.client.auth=required in {KEY} (docs/guides/tls.md); "
+            f"SASL_SSL or SSL with ssl.client.auth=required in {KEY} (docs/operations/security.md); "
             f"on a network that you trust, set "
             f"allow.insecure.listeners=true"
         )

@@ -1,6 +1,6 @@
 # Runs `ottla chaos` in a container, against the running cluster of docker-compose.yml, also a secure one:
 #   docker compose -f docker-compose.yml -f deploy/compose/chaos.yml run --rm chaos run failover
-# The report is then in ./chaos-report. The file also works with your own project (docs/guides/chaos-services.md).
+# The report is then in ./chaos-report. The file also works with your own project (docs/chaos/services.md).
 #
 # THIS CONTAINER GETS DOCKER'S SOCKET, WHICH MEANS FULL CONTROL OF THIS MACHINE. It uses the socket to kill, pause and
 # restart the nodes and the service under test, to run the scenario's commands, and to start short-lived containers with

@@ -1,5 +1,6 @@
-# Gives the cluster of docker-compose.yml TLS, logins, ACLs that deny by default, and an audit log (docs/guides/security.md).
-# Put these lines into a file .env beside docker-compose.yml, and run `docker compose up --build -d --wait`:
+# Gives the cluster of docker-compose.yml TLS, logins, ACLs that deny by default, and an audit log
+# (docs/operations/security.md). Put these lines into a file .env beside docker-compose.yml, and run
+# `docker compose up --build -d --wait`:
 #   COMPOSE_PATH_SEPARATOR=:
 #   COMPOSE_FILE=docker-compose.yml:deploy/compose/secure.yml
 # Once a node has run with this file, it refuses to start without it.

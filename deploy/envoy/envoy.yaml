@@ -1,4 +1,4 @@
-# Envoy as a load balancer for all nodes: see "Behind a load balancer" in docs/reference/grpc.md.
+# Envoy as a load balancer for all nodes: see "Behind a load balancer" in docs/grpc/networks.md.
 static_resources:
   listeners:
     - address: { socket_address: { address: 0.0.0.0, port_value: 9091 } }

@@ -1,4 +1,4 @@
-# One node of a cluster that spans several hosts. docs/guides/operations/hosts.md shows how to install it.
+# One node of a cluster that spans several hosts. docs/operations/hosts.md shows how to install it.
 
 services:
   node:

@@ -1,4 +1,4 @@
-# An Ottla cluster. Edit this file and run `kubectl apply -k` on its folder, as docs/guides/kubernetes.md describes.
+# An Ottla cluster. Edit this file and run `kubectl apply -k` on its folder, as docs/operations/kubernetes.md describes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 # The namespace is not one of the resources, because `kubectl delete -k` would then delete the volumes with it.

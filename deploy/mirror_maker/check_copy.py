@@ -1,4 +1,4 @@
-"""Checks the copy that MirrorMaker 2 makes with mm2.properties. docs/guides/move-from-kafka.md shows how to use it.
+"""Checks the copy that MirrorMaker 2 makes with mm2.properties. docs/kafka/migration.md shows how to use it.
 
 Offsets cannot show whether a copy is complete, because markers, aborted records and compacted records have offsets but
 are not copied. So this script reads records. It exits with 1 if it finds a problem.

@@ -1,4 +1,4 @@
-# Alerts. docs/reference/monitoring.md describes what to do about each.
+# Alerts. docs/reference/metrics.md describes what to do about each.
 groups:
   - name: ottla
     rules:

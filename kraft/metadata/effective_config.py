@@ -267,7 +267,7 @@ def _check_tiered(layers: ConfigLayers) -> None:
     if not broker_value(layers, URL_KEY):
         raise InvalidConfigError(
             f"{TIERED_KEY}=true needs an object store: set {URL_KEY} for the cluster first "
-            "(docs/guides/tiered-storage.md)"
+            "(docs/operations/backups.md#tiered-storage)"
         )
     if "compact" in topic_value(layers, "cleanup.policy"):
         raise InvalidConfigError(f"{TIERED_KEY}=true: a compacted topic is backed up, but stays on the disks")

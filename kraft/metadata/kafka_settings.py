@@ -25,7 +25,7 @@ OTHER_SPELLINGS = MappingProxyType(
 """Kafka's other names for keys of Ottla. As in Kafka, they work only at startup."""
 
 NO_DEAD_LETTERS = (
-    "share groups have no dead-letter queue (KIP-1191): use `Pull` or a handler for that (docs/guides/share-groups.md)"
+    "share groups have no dead-letter queue (KIP-1191): use `Pull` or a handler for that (docs/kafka/groups.md)"
 )
 
 IGNORED = MappingProxyType(
@@ -115,13 +115,13 @@ REFUSED = (
     RefusedKeys(
         "sasl.mechanism.controller.protocol sasl.mechanism.inter.broker.protocol sasl.oauthbearer.token.endpoint.url "
         "sasl.oauthbearer.client.credentials.* sasl.oauthbearer.assertion.*file sasl.oauthbearer.assertion.private.*",
-        "nodes identify each other by certificates: use SSL for `PEER` (docs/guides/tls.md)",
+        "nodes identify each other by certificates: use SSL for `PEER` (docs/operations/security.md)",
         ("GSSAPI",),
     ),
-    RefusedKeys("*sasl.jaas.config", "users are stored in the cluster (docs/guides/authentication.md)"),
+    RefusedKeys("*sasl.jaas.config", "users are stored in the cluster (docs/operations/security.md#logins)"),
     RefusedKeys(
         "ssl.keystore.password ssl.truststore.password",
-        "Ottla reads PEM files, not Java's key stores; an encrypted key needs `ssl.key.password` (docs/guides/tls.md)",
+        "Ottla reads PEM, not Java key stores; an encrypted key needs `ssl.key.password` (docs/operations/security.md)",
     ),
     RefusedKeys("ssl.endpoint.identification.algorithm", "nodes always check the certificates of peers", ("https",)),
     RefusedKeys("delegation.token.secret.key delegation.token.master.key", "Ottla has no delegation tokens"),
@@ -147,7 +147,7 @@ REFUSED = (
     RefusedKeys("controlled.shutdown.enable", "set `controlled.shutdown.timeout.ms` to 0 instead", ("true",)),
     RefusedKeys(
         "remote.log.storage.system.enable",
-        "set `remote.storage.url` instead (docs/guides/tiered-storage.md)",
+        "set `remote.storage.url` instead (docs/operations/backups.md#tiered-storage)",
         ("false",),
     ),
     RefusedKeys("transaction.partition.verification.enable", "partitions always verify transactions", ("true",)),

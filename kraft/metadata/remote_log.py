@@ -1,4 +1,4 @@
-"""What the metadata says about the records of a partition in object stores (decision 0053)."""
+"""What the metadata says about the records of a partition in object stores (docs/design/storage.md#object-storage)."""
 
 from collections.abc import Iterable
 from enum import IntEnum

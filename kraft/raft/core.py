@@ -51,10 +51,8 @@ class Core:
         self.role = Role.FOLLOWER
         self.leader_id: int | None = None
         self.leader_contact_ms = now_ms  # When a leader was last heard from, or else the start.
-        # The recent delay of the leader's heartbeats.
-        self.delay_ms = 0
-        # This node was late for a deadline and has extended it once.
-        self.grace_given = False
+        self.delay_ms = 0  # The recent delay of the leader's heartbeats.
+        self.grace_given = False  # This node was late for a deadline and has extended it once.
         # The leader's process was reported gone: its lease no longer holds.
         self.leader_reported_dead = False
         # Elections are retried quickly until this time, because the leader was reported dead.

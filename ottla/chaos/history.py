@@ -470,5 +470,5 @@ def decode_history(lines: Iterable[bytes]) -> History:
             if events and not line.endswith(b"\n") and "truncated" in str(error):
                 events.append(RunAborted(events[-1].time, f"line {number} of the history is incomplete"))
                 continue
-            raise ChaosError(f"line {number} of the history is invalid: {error}; see docs/reference/chaos.md") from None
+            raise ChaosError(f"line {number} of the history is invalid: {error}; see docs/chaos/verdicts.md") from None
     return History(events)

@@ -1,4 +1,4 @@
-"""A scenario: workload, faults, guarantees and seed. Its TOML file has the same structure (docs/reference/chaos.md)."""
+"""A scenario: workload, faults, guarantees and seed. Its TOML file has this structure (docs/reference/scenarios.md)."""
 
 import random
 import re
@@ -34,9 +34,9 @@ ConsumerKind = Literal["grpc", "kafka", "kafka-follower", "read"]
 MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
 ProcessorKind = Literal["grpc", "kafka", "kafka-890", "publish"]
 Ending = Literal["commit", "abort", "timeout", "zombie", "kill", "abandon"]
-"""What a processor plans to do with a transaction; docs/reference/chaos.md describes each."""
+"""What a processor plans to do with a transaction; docs/reference/scenarios.md describes each."""
 ShareAction = Literal["acknowledge", "renew", "expire", "close", "kill"]
-"""What a share consumer does with the records of a response; docs/reference/chaos.md describes each."""
+"""What a share consumer does with the records of a response; docs/reference/scenarios.md describes each."""
 FaultMoment = Literal["after a commit", "before a commit", "during work"]
 """When a fault of a service does the most harm; `apps/backlog.py` explains each."""
 StorageTopic = Literal["compacted", "trimmed", "tiered", "chained"]

@@ -39,7 +39,9 @@ def parse_scenario(text: str, name: str = "scenario", /, **overrides: object) ->
         # A mistake in a rare feature must not wait for its seed.
         scenario.with_features(*(feature.name for feature in scenario.features))
     except (ValueError, msgspec.ValidationError) as error:
-        raise ChaosError(f"the scenario {name} is invalid: {error}; docs/reference/chaos.md lists all keys") from None
+        raise ChaosError(
+            f"the scenario {name} is invalid: {error}; docs/reference/scenarios.md lists all keys"
+        ) from None
     features = (
         replace(feature, chance=0) if given.keys() & feature.adds.keys() else feature for feature in scenario.features
     )

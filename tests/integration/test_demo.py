@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support.tracked import ROOT
+from tests.support.examples import example
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -17,5 +17,5 @@ def _events(output: str) -> set[str]:
 
 
 def test_the_readme_shows_the_output_of_the_demo() -> None:
-    documented = (ROOT / "README.md").read_text("utf-8").partition("$ make demo\n")[2].partition("```")[0]
+    documented = example("readme/demo").removeprefix("$ make demo\n")
     assert _events(subprocess.check_output([sys.executable, "-m", "ottla", "demo"], text=True)) == _events(documented)

@@ -1,4 +1,4 @@
-"""`ottla server --nodes` with real processes, and the commands of docs/guides/operations/cores.md."""
+"""`ottla server --nodes` with real processes, and the commands of docs/operations/hosts.md."""
 
 import asyncio
 import base64
@@ -18,13 +18,14 @@ from ottla import Admin, sync
 from ottla.cluster.host.supervision import PAUSES_S
 from tests.integration.forked_hosts import OTTLA, ForkedHosts, until
 from tests.integration.load import Load, full_isr, leader
+from tests.support.examples import example
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
-PAGE = (ROOT / "docs/guides/operations/cores.md").read_text("utf-8")
-GROW, REBALANCE, MOVE_OFF, SHRINK, CERTS = re.findall(r"```sh\nottla (?:server --config node.toml )?(.*)\n", PAGE)
+CERTS, GROW, REBALANCE, MOVE_OFF, SHRINK = re.findall(
+    r"(?m)^ottla (?:server --config node.toml )?(.*)", example("hosts/more-nodes") + example("hosts/fewer-nodes")
+)
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""docs/guides/python.md does what it says: every block runs in turn, as if pasted into `python -m asyncio`."""
+"""docs/python/clients.md does what it says: every block runs in turn, as if pasted into `python -m asyncio`."""
 
 import ast
 import asyncio
@@ -10,8 +10,8 @@ import pytest
 
 from ottla import sync
 from ottla.local.cluster import LocalCluster
+from tests.support.examples import example, examples
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -19,18 +19,17 @@ BOOTSTRAP = re.compile(r'^BOOTSTRAP = ".*"$', re.MULTILINE)
 
 
 def test_every_line_of_the_python_page_runs(cluster: LocalCluster, capsys: pytest.CaptureFixture[str]) -> None:
-    text = (ROOT / "docs/guides/python.md").read_text(encoding="utf-8")
-    text, addresses = BOOTSTRAP.subn(f'BOOTSTRAP = "{cluster.bootstrap}"', text)
-    blocks = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
+    first, *rest = examples("python/clients/")
+    first, addresses = BOOTSTRAP.subn(f'BOOTSTRAP = "{cluster.bootstrap}"', first)
     assert addresses == 1
-    assert len(blocks) > 5
-    (readme_block,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)
-    blocks += [readme_block.replace("127.0.0.1:19091", cluster.bootstrap), 'assert owner == b"anna"']
+    assert len(rest) > 5
+    blocks = [first, *rest]
+    blocks += [example("readme/table").replace("127.0.0.1:19091", cluster.bootstrap), 'assert owner == b"anna"']
 
     async def run() -> None:
         names: dict[str, Any] = {}
         for block in blocks:
-            code = compile(block, "docs/guides/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+            code = compile(block, "docs/python/clients.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
             done = eval(code, names)
             if inspect.isawaitable(done):
                 await done

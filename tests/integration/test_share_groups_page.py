@@ -1,4 +1,4 @@
-"""The examples of docs/guides/share-groups.md do what the page says."""
+"""The examples of a share group in docs/kafka/groups.md do what the page says."""
 
 import re
 import shlex
@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from ottla.local.cluster import LocalCluster
+from tests.support.examples import examples
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -22,8 +22,8 @@ def test_the_program_gets_each_job_once_until_the_group_is_reset(cluster: LocalC
     def shell(line: str) -> str:
         return run("-m", *shlex.split(line), "--bootstrap", cluster.bootstrap)
 
-    page = (ROOT / "docs/guides/share-groups.md").read_text("utf-8").replace("127.0.0.1:19291", cluster.nodes[0].kafka)
-    setup, program, operations = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
+    setup, program, operations = examples("share-groups/")
+    program = program.replace("127.0.0.1:19291", cluster.nodes[0].kafka)
     for line in setup.splitlines():
         shell(line)
     results = ["done: resize a.png", "rejected: resize b.txt", "done: resize c.png"]

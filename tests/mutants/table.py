@@ -1,4 +1,4 @@
-"""The mutants: bugs that are inserted on purpose and that a test must detect (docs/contributing/mutation-tests.md)."""
+"""The mutants: bugs that are inserted on purpose and that a test must detect (docs/contributing/testing.md)."""
 
 import tomllib
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Runs chaos scenarios (docs/guides/chaos.md) for tests that have clients or checks of their own.
+"""Runs chaos scenarios (docs/chaos/clusters.md) for tests that have clients or checks of their own.
 
 Unlike in `ottla simulate`, a node can have several faults at once, and there are the kinds in MORE_KINDS.
 """

@@ -112,7 +112,7 @@ def test_one_node_grows_to_three_by_an_edit_of_the_list(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", seeds(10))
 def test_two_more_nodes_do_not_interrupt_a_producer(seed: int) -> None:
-    """The procedure of docs/guides/operations/changes.md. No record is refused, and none waits for an election."""
+    """The procedure of docs/operations/runbook.md. No record is refused, and none waits for an election."""
 
     async def work(cluster: SimCluster) -> None:
         old = cluster.nodes[:3]

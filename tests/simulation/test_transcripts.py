@@ -1,4 +1,4 @@
-"""docs/concepts/transcripts.md shows what the nodes do, and its sentences agree with its transcripts.
+"""docs/reference/transcripts.md shows what the nodes do, and its sentences agree with its transcripts.
 
 If a test of the sentences fails after `make docs`, the protocol has changed: correct the page and the test.
 """

@@ -3,12 +3,12 @@
 import re
 
 from ottla.local.cluster import LocalCluster
-from tests.compat.messaging.programs import REFERENCE, blocks
+from tests.support.examples import example
 
 
 def shown(proxy: str, cluster: LocalCluster, port: int) -> str:
     """Return the page's configuration with this test's ports."""
-    (text,) = blocks(REFERENCE, proxy)
+    text = example(f"grpc/balancer/{proxy}")
     for number, each in enumerate(cluster.nodes, start=1):
         text = text.replace(f"127.0.0.1:1909{number}", each.grpc)
         text = text.replace(f"port 1939{number}", f"port {each.http.rpartition(':')[2]}")

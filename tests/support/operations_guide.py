@@ -1,4 +1,4 @@
-"""Runs the commands of the operations guides."""
+"""Runs the commands of the pages on operations."""
 
 import re
 from collections.abc import Mapping
@@ -7,18 +7,12 @@ from tests.ottla.cli.conftest import Ottla, Ran
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
-DOCS = ROOT / "docs/guides"
-# tests/integration/hosts, test_host_nodes.py, test_transactions.py and tests/integration/kubernetes run these pages.
-RUN_ELSEWHERE = {
-    DOCS / "operations" / f"{name}.md" for name in ("hosts", "backup", "cores", "transactions", "kubernetes")
-}
+# The other pages on operations, and the part of topics.md about topic files, have tests of their own.
 PAGES = [
-    DOCS / "compose.md",
-    DOCS / "local-cluster.md",
-    *sorted(set((DOCS / "operations").glob("*.md")) - RUN_ELSEWHERE),
-    *(DOCS.parent / "reference" / f"{name}.md" for name in ("logs", "monitoring", "operations")),
+    *(f"operations/{name}" for name in ("compose", "monitoring", "runbook", "topics", "upgrades")),
+    *(f"reference/{name}" for name in ("limits", "metrics")),
 ]
-TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
+TEXT = "\n".join((ROOT / f"docs/{page}.md").read_text("utf-8").partition("\n## Topic files")[0] for page in PAGES)
 BLOCK = re.compile(r"^```\w*\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
 
 

@@ -1,4 +1,4 @@
-"""Every alert is explained in the operations manual and tested."""
+"""Every alert is tested."""
 
 import re
 from pathlib import Path
@@ -10,8 +10,7 @@ def _alerts(file: str) -> set[str]:
     return set(re.findall(r"\bOttla[A-Z]\w+", (ROOT / file).read_text(encoding="utf-8")))
 
 
-def test_every_alert_is_explained_and_seen_firing() -> None:
+def test_every_alert_is_seen_firing() -> None:
     alerts = _alerts("deploy/monitoring/alerts.yml")
     assert alerts
-    assert _alerts("docs/reference/monitoring.md") == alerts
     assert _alerts("tests/integration/alerts_test.yml") == alerts

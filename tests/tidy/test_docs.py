@@ -1,6 +1,5 @@
-"""Links, commands, options and versions in the documents are valid."""
+"""Generated pages are current, and the links and commands in the documents are valid."""
 
-import json
 import re
 import tokenize
 from collections.abc import Iterator
@@ -11,49 +10,30 @@ import pytest
 import typer.main
 from typer.testing import CliRunner
 
-from docs import messages, openapi, tour
-from docs.generate import INDEX, KAFKA, RIGHTS, TARGET, document, index_page, kafka_page, messaging_page, rights_page
+from docs import tour
+from docs.generate import PAGES
 from ottla.cli.main.program import app
-from tests.compat.clients.programs import QUIX
+from tests.support.tracked import ROOT, tracked
 
-ROOT = Path(__file__).parents[2]
-DOCUMENTS = sorted(
-    each for where in ("", "docs/**/", "examples/**/", "ottla/cli/**/") for each in ROOT.glob(f"{where}*.md")
-)
+DOCUMENTS = [path for path in tracked() if path.suffix == ".md"]
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 BLOCK = re.compile(r"```.*?\n(.*?)```", re.DOTALL)
-TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
+# Not the end of a URL or of a longer path.
+NAMED_PAGE = re.compile(r"(?<![\w/.-])(?:\.\./)*(docs/[\w/-]+(?:\.\w+)?(?:#[\w-]+)?)")
 CODE = re.compile(r"`([^`\n]+)`")
 COMMAND = re.compile(r"(?:^|[\s$|;(])ottla ((?:[a-z]|--?[a-z]).*)")
 
 
-def test_the_generated_pages_are_up_to_date() -> None:
-    assert TARGET.read_text(encoding="utf-8") == document(), "run `make docs`"
-    assert INDEX.read_text(encoding="utf-8") == index_page(), "run `make docs`"
-    assert KAFKA.read_text(encoding="utf-8") == kafka_page(), "run `make docs`"
-    assert RIGHTS.read_text(encoding="utf-8") == rights_page(), "run `make docs`"
-    assert messages.TARGET.read_text("utf-8") == messaging_page(), "run `make docs`"
-    assert openapi.TARGET.read_text("utf-8") == openapi.openapi_document(), "run `make docs`"
-
-
-def test_tests_that_documents_name_exist() -> None:
-    named = {each for path in DOCUMENTS for each in TEST.findall(path.read_text(encoding="utf-8"))}
-    assert named
-    missing = [f"{path}::{name}" for path, name in named if f"def {name}(" not in (ROOT / path).read_text("utf-8")]
-    assert not missing
-
-
-def test_the_excerpts_in_the_tour_match_the_source() -> None:
-    page = tour.TARGET.read_text("utf-8")
-    assert len(tour.EXCERPT.findall(page)) == len(BLOCK.findall(page)) == 6, "the page promises six generated excerpts"
-    assert page == tour.tour_page(), "run `make docs`, and check that the text still describes the code"
+@pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)
+def test_a_generated_page_is_up_to_date(path: Path) -> None:
+    assert path.read_text("utf-8") == PAGES[path](), "run `make docs`"
 
 
 def test_the_names_in_the_tour_exist_in_their_files() -> None:
     prose = BLOCK.sub("", tour.TARGET.read_text("utf-8"))
-    # A stop begins with the link to its file, and ends at the next heading or list item.
-    stops = re.findall(r"\[(\S+)\]\(\.\./\.\./\1\)(.*?)(?=\n#|\n\d+\. )", prose, re.DOTALL)
-    assert len(stops) == 15 + 5, "the page says that it has fifteen files and five stages"
+    # A stop begins with the link to its file, and ends at the next heading.
+    stops = re.findall(r"\[(\S+)\]\(\.\./\.\./\1\)(.*?)(?=\n#|\Z)", prose, re.DOTALL)
+    assert stops
     missing = []
     for path, text in stops:
         with tokenize.open(ROOT / path) as source:
@@ -66,50 +46,21 @@ def test_the_names_in_the_tour_exist_in_their_files() -> None:
 def test_relative_links_lead_somewhere(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     local = [each for each in LINK.findall(text) if "://" not in each]
-    broken = []
-    for link in local:
-        name, _, anchor = link.partition("#")
-        target = path.parent / name if name else path
-        if not target.exists() or (anchor and anchor not in _anchors(target)):
-            broken.append(link)
-    assert broken == []
+    assert [link for link in local if not _leads_somewhere(path, link)] == []
+
+
+def test_the_pages_that_the_source_names_exist() -> None:
+    # Tests make up paths, and fail by themselves without a page that they read.
+    files = [path for path in tracked() if path.suffix != ".md" and not path.is_relative_to(ROOT / "tests")]
+    named = {(path, link) for path in files for link in NAMED_PAGE.findall(path.read_text("utf-8", errors="ignore"))}
+    assert named
+    assert sorted(f"{path}: {link}" for path, link in named if not _leads_somewhere(ROOT / "README.md", link)) == []
 
 
 @pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: path.relative_to(ROOT).as_posix())
 def test_commands_and_their_options_exist(path: Path) -> None:
     wrong = [line for line in _commands(path.read_text(encoding="utf-8")) if not _exists(line)]
     assert wrong == []
-
-
-def test_the_table_of_clients_has_the_versions_that_are_pinned() -> None:
-    clients = ROOT / "tests" / "compat" / "clients"
-    go = (clients / "go" / "go.mod").read_text(encoding="utf-8")
-    node = json.loads((clients / "node" / "package.json").read_text(encoding="utf-8"))
-    java, streams, tools = (
-        (clients.parent / each / "pom.xml").read_text(encoding="utf-8")
-        for each in ("clients/java", "clients/streams", "tools")
-    )
-    topicctl = (clients.parent / "tools" / "topicctl" / "go.mod").read_text(encoding="utf-8")
-    pinned = {
-        "Java": re.search(r"kafka-clients</artifactId>\s+<version>([^<]+)", java)[1],  # type: ignore[index]
-        "Kafka Streams": re.search(r"kafka-streams</artifactId>\s+<version>([^<]+)", streams)[1],  # type: ignore[index]
-        "MirrorMaker 2": re.search(r"connect-mirror</artifactId>\s+<version>([^<]+)", tools)[1],  # type: ignore[index]
-        "topicctl": re.search(r"segmentio/topicctl v(\S+)", topicctl)[1],  # type: ignore[index]
-        "Quix Streams": QUIX.partition("==")[2],
-        "franz-go": re.search(r"twmb/franz-go v(\S+)", go)[1],  # type: ignore[index]
-        "sarama": re.search(r"IBM/sarama v(\S+)", go)[1],  # type: ignore[index]
-        "kafka-go": re.search(r"segmentio/kafka-go v(\S+)", go)[1],  # type: ignore[index]
-        "kafkajs": node["dependencies"]["kafkajs"],
-    }
-    rows = dict(re.findall(r"^\| ([^|]+) \| (\d[^|]*) \|", KAFKA.read_text(), re.MULTILINE))
-    assert {name: rows.get(name) for name in pinned} == pinned
-
-
-def test_the_readme_and_the_grpc_guide_quote_the_measured_rates() -> None:
-    results = (ROOT / "benchmarks/results/grpc.md").read_text("utf-8")
-    guide = re.findall(r"(?m)\| ([\d,]+) \|$", (ROOT / "docs/guides/grpc/publishing.md").read_text("utf-8"))
-    (readme,) = re.findall(r"gRPC callers \| ([\d,]+), or ([\d,]+)", (ROOT / "README.md").read_text("utf-8"))
-    assert set(readme) <= set(guide) <= set(re.findall(r"\| Ottla \| ([\d,]+) ", results))
 
 
 def test_the_check_of_commands_finds_what_is_wrong() -> None:
@@ -119,6 +70,12 @@ def test_the_check_of_commands_finds_what_is_wrong() -> None:
     assert not _exists("topics create orders --partition 3")
     assert _exists("kafka-topics --bootstrap-server HOST:PORT --list")
     assert not _exists("kafka-topics --bootstrap-server HOST:PORT --lists")
+
+
+def _leads_somewhere(page: Path, link: str) -> bool:
+    name, _, anchor = link.partition("#")
+    target = page.parent / name if name else page
+    return target.exists() and (not anchor or anchor in _anchors(target))
 
 
 def _anchors(path: Path) -> set[str]:

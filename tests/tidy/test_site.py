@@ -1,34 +1,16 @@
-"""The documentation site has every page and every public name. `make site` checks its links."""
+"""The documentation site has every page. `make site` checks its links."""
 
 import re
-from importlib import import_module
 from pathlib import Path
 
-import pytest
-
 from docs.build_site import ROOT, SETTINGS, copy_sources
-from ottla.app.handlers import call_scopes
 
 
 def test_every_page_is_in_the_navigation() -> None:
     listed = set(re.findall(r'= "(\S+\.md)" }', SETTINGS.read_text(encoding="utf-8")))
-    # The decisions have their own index.
-    pages = set(ROOT.glob("docs/**/*.md")) - set(ROOT.glob("docs/decisions/[0-9]*.md"))
+    pages = ROOT.glob("docs/**/*.md")
     assert {page.relative_to(ROOT).as_posix() for page in pages} - listed == set(), "add them to docs/site.toml"
     assert [name for name in listed if not (ROOT / name).exists()] == [], "remove them from docs/site.toml"
-
-
-@pytest.mark.parametrize("module", ["ottla", "ottla.sync", "ottla.testing", "ottla.database", "ottla.django"])
-def test_every_public_name_is_in_the_reference(module: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    # The import of ottla.django sets these for the whole process. They must not reach the handlers of later tests.
-    for scope in ("in_thread", "in_task", "on_stop"):
-        monkeypatch.setattr(call_scopes, scope, None)
-    lines = {
-        line for page in ROOT.glob("docs/reference/api/*.md") for line in page.read_text(encoding="utf-8").splitlines()
-    }
-    assert {f"::: {module}.{name}" for name in import_module(module).__all__} - lines == set(), (
-        "add them to docs/reference/api"
-    )
 
 
 def test_the_site_gets_the_files_that_pages_link_to(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Deletes the retry logs of groups that no longer exist, on the groups' coordinator (decision 0021).
+"""Deletes the retry logs of groups that no longer exist, on the groups' coordinator (docs/design/messaging.md).
 
 Each coordinator looks for retry logs without a group, so it also finishes what a crash has interrupted. One rule makes
 sure that no acknowledged record is deleted unprocessed, whoever wrote it: a log is closed, so that its leaders refuse

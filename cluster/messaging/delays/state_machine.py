@@ -1,7 +1,8 @@
 """The waiting batches in one partition of `__delayed_records`, and which of them are due. Pure.
 
 The batches stay in the log; this machine keeps only their offsets. It does not prevent duplicates in the target
-topic: each batch carries its request id, which the topic's own log recognizes (decision 0023).
+topic: each batch carries its request id, which the topic's own log recognizes
+(docs/design/messaging.md#delayed-records).
 """
 
 import heapq

@@ -34,7 +34,8 @@ def refuse_security_removal(disk: Disk, config: NodeConfig, controls: tuple[str,
         raise ConfigurationError(
             f"node {config.node_id} last ran with {removed}, which its settings now lack, so it would open the cluster "
             "to other clients. Start it with its previous settings; with Docker compose, name "
-            "deploy/compose/secure.yml in COMPOSE_FILE (docs/guides/security.md). If the change is intended, start it "
+            "deploy/compose/secure.yml in COMPOSE_FILE (docs/operations/security.md). If the change is intended, start "
+            "it "
             "once with allow.security.removal=true"
         )
     if removed:

@@ -94,7 +94,7 @@ def _warnings(
     if _loses_protection(node, saved):
         yield (
             "WARNING: the source checked ACLs, but this cluster has no authorizer.class.name: every client can read "
-            "the restored records (docs/guides/authorization.md)."
+            "the restored records (docs/operations/access.md)."
         )
 
 

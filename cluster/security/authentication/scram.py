@@ -1,6 +1,6 @@
 """The server's side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, RFC 7677), as Kafka's clients use them. Pure.
 
-Decision 0046 explains why no library does this.
+docs/design/listeners.md#logins explains why no library does this.
 """
 
 import hashlib

@@ -98,7 +98,7 @@ class ListenerTls:
                 listener=self.name,
                 host=host,
                 certificate_names=",".join(alternative_names(certificate)),
-                hint="set advertised.listeners, or add the host to the certificate; see docs/guides/tls.md",
+                hint="set advertised.listeners, or add the host to the certificate; see docs/operations/security.md",
             )
 
     def principal_of(self, certificate: bytes) -> str:
@@ -171,7 +171,7 @@ class ListenerTls:
         if texts.key is None:
             raise CertificateError(
                 f"TLS needs a key and a certificate: set listener.name.{self.name.lower()}.ssl.keystore.location; "
-                f"docs/guides/tls.md shows how to create them"
+                f"docs/operations/security.md shows how to create them"
             )
         if texts.trust is None and settings.ssl_client_auth != "none":
             raise CertificateError(

@@ -1,4 +1,4 @@
-"""Clients without an SDK, which use Publish, Consume and Pull as docs/guides/grpc.md describes them."""
+"""Clients without an SDK, which use Publish, Consume and Pull as docs/grpc/connect.md describes them."""
 
 import asyncio
 import math

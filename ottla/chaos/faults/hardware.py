@@ -239,7 +239,7 @@ class MemoryPressure(HardwareFault):
 
 
 class HardwareFaultWithRestart(HardwareFault):
-    """Impairs nodes and then restarts them, as docs/guides/operations/failures.md advises after a failed fsync."""
+    """Impairs nodes and then restarts them, as docs/operations/runbook.md advises after a failed fsync."""
 
     async def apply_fault(self, injection: Injection) -> str:
         injection.owned.damaged.update(injection.nodes)

@@ -1,4 +1,4 @@
-"""All kinds of faults, by their names in scenario files. docs/reference/chaos.md describes them."""
+"""All kinds of faults, by their names in scenario files. docs/reference/scenarios.md describes them."""
 
 from ottla.chaos.faults.administration import (
     ChangeSettings,

@@ -26,7 +26,7 @@ class NewAddress(FaultKind):
 
 
 class LoseMajority(FaultKind):
-    """Gives all nodes but one an empty data directory, and recovers as docs/guides/operations/recovery.md says.
+    """Gives all nodes but one an empty data directory, and recovers as docs/operations/runbook.md says.
 
     The empty nodes start first, so they could form a second cluster.
     """

@@ -205,7 +205,7 @@ def _check_rule(rule: FaultRule, kind: str, role: str) -> None:
     if rule.until_failover and not KINDS[kind].can_wait_for_failover:
         raise ChaosError(f"the fault {kind} cannot last until a failover: remove until_failover")
     if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
-        raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/reference/chaos.md")
+        raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/reference/scenarios.md")
 
 
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:

@@ -229,7 +229,7 @@ def _unreachable(service: str, *, is_inside: bool) -> str:
     return (
         f"{service} advertises no Kafka listener that other containers can reach: add "
         f"`OTTLA_ADVERTISED_LISTENERS: GRPC://{service}:9090,KAFKA://{service}:9092` to its environment. With "
-        f"Kafka's variables, add a listener such as DOCKER://{service}:19092 to those (docs/start/from-kafka.md)"
+        f"Kafka's variables, add a listener such as DOCKER://{service}:19092 to those (docs/kafka/brokers.md)"
     )
 
 

@@ -68,7 +68,7 @@ def show_status(
     if status.enabled and status.depends_on_source:
         problems.append("the backup needs objects in another store: wait until they are copied, with --wait")
     if not status.enabled:
-        problems.append("this cluster has no backup: set remote.storage.url (docs/guides/backup.md)")
+        problems.append("this cluster has no backup: set remote.storage.url (docs/operations/backups.md)")
     _fail_for(problems)
 
 

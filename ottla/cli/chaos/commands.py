@@ -128,7 +128,7 @@ def run(
 
     By default, it starts a cluster of its own and removes it afterwards. In the container of deploy/compose/chaos.yml,
     it tests the compose cluster, unless you pass --nodes. A scenario with an [app] table also tests a service of your
-    own, in any language: see docs/guides/chaos-services.md.
+    own, in any language: see docs/chaos/services.md.
     """
     with _exit_codes():
         require_node_support()
@@ -155,7 +155,7 @@ def check(
     out: Annotated[Path | None, typer.Option(help=OUT_HELP)] = None,
     json: params.Json = False,
 ) -> None:
-    """Check a recorded history for anomalies. docs/reference/chaos.md describes its format."""
+    """Check a recorded history for anomalies. docs/chaos/verdicts.md describes its format."""
     from ottla.chaos.history import decode_history
     from ottla.cli.chaos.output import judge_and_report
 

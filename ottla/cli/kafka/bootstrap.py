@@ -114,5 +114,5 @@ def _listener_to_add(address: str, listener: GrpcListener, problem: str) -> str:
         f"this command also needs gRPC, but the node at {address} advertises {listener.address} for it, which "
         f"{problem} here. Give the node a listener {name} that this machine can reach: for example, add "
         f"{name}://0.0.0.0:9090 to its listeners and {name}://{host}:9090 to its advertised listeners, and publish "
-        f"port 9090. If other containers use gRPC, too, see docs/reference/kafka-configuration.md#addresses"
+        f"port 9090. If other containers use gRPC, too, see docs/kafka/brokers.md#addresses"
     )

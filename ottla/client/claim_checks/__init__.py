@@ -1,1 +1,1 @@
-"""Large values: an object store has the value, and the record has a claim check (docs/guides/large-values.md)."""
+"""Large values: an object store has the value, and the record has a claim check (docs/python/clients.md)."""

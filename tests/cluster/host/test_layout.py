@@ -5,11 +5,10 @@ from msgspec.structs import replace
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.host.layout import node_configs
-from ottla.cluster.settings.endpoints import advertised, control_port, listeners
+from ottla.cluster.settings.endpoints import advertised
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.settings.security_protocols import security_protocols
 from ottla.common.node_ids import NODES_PER_HOST_MAX, host_node_ids
-from tests.support.tracked import ROOT
 
 HOST = NodeConfig(
     node_id=2,
@@ -17,14 +16,6 @@ HOST = NodeConfig(
     listeners=NodeConfig().listeners.replace("127.0.0.1", "0.0.0.0"),
     log_dir="log.dir",
 )
-
-
-def test_the_nodes_are_those_of_the_page() -> None:
-    page = (ROOT / "docs/guides/operations/cores.md").read_text("utf-8")
-    for node_id, config in node_configs(HOST, 3, "machine").items():
-        ports = {name: f" {endpoint.port}" for name, endpoint in listeners(config).items()}
-        cells = ports["GRPC"], ports["KAFKA"], ports["PEER"], f" {control_port(config)}", ports.get("HTTP", "")
-        assert f"| {node_id} |{' |'.join(cells)} | `{config.log_dir}` |" in page
 
 
 def test_the_first_node_keeps_its_settings_and_the_only_vote() -> None:

@@ -15,8 +15,6 @@ from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT, tracked
 
 EXAMPLES = ROOT / "examples/grpc"
-GUIDE, REFERENCE = ROOT / "docs/guides/grpc.md", ROOT / "docs/reference/grpc.md"
-PUBLISHING, WORKERS, STATE = (ROOT / f"docs/guides/grpc/{name}.md" for name in ("publishing", "workers", "state"))
 GROUP = "billing"
 DOWNLOAD = re.compile(r"pip install|mod download|npm ci|dependency:|cargo fetch")
 RUN = re.compile(r'echo "apple hello" \| (.+) (127\S+) orders\n(.+) \2 orders\n')
@@ -32,7 +30,7 @@ class Programs(NamedTuple):
 
 
 def blocks(page: Path, language: str) -> list[str]:
-    """Return all code of a language, in the order of the page."""
+    """Return all code of a language in an example's README, in its order."""
     code = re.findall(rf"^```{language}\n(.*?)^```", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)
     assert code, language
     return code

@@ -1,4 +1,4 @@
-"""The Python example behind nginx and haproxy, configured as in docs/reference/grpc.md."""
+"""The Python example behind nginx and haproxy, configured as in docs/grpc/networks.md."""
 
 import random
 import time

@@ -14,7 +14,7 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from tests.compat.clients.programs import node
-from tests.compat.messaging.programs import REFERENCE, WORKERS, blocks
+from tests.support.examples import example, examples
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
@@ -22,7 +22,7 @@ from tests.support.tracked import ROOT
 pytestmark = pytest.mark.level("nightly")
 
 CONNECT = Path(__file__).parent / "connect"
-PUBLISHES, PULLS = blocks(REFERENCE, "sh")
+PUBLISHES, PULLS = example("grpc/http"), example("grpc/pull-script")
 PUBLISH = "/ottla.v1.MessagingService/Publish"
 
 
@@ -70,11 +70,11 @@ def test_a_script_processes_each_available_record_once(cluster: LocalCluster) ->
 @pytest.mark.needs("jq")
 def test_the_page_about_workers_builds_a_queue_and_redrives_its_dead_letter(cluster: LocalCluster) -> None:
     command = f'ottla() {{ "{sys.executable}" -m ottla "$@" --bootstrap {cluster.bootstrap}; }}\n'
-    *build, redrive = blocks(WORKERS, "sh")
+    build, redrive = examples("grpc/queue/"), example("grpc/redrive")
     wait = "until ottla dead-letters list billing | grep 'CardDeclined *the card has expired'; do sleep 0.1; done\n"
     said = in_shell(cluster.nodes[0], "".join([command, *build, wait, redrive]))
     first, redriven = (json.loads(each)["records"][0] for each in re.findall(r'(?m)^{.*"ackId".*', said))
-    (shown,) = json.loads(blocks(WORKERS, "json")[0])["records"]
+    (shown,) = json.loads(example("grpc/pulled"))["records"]
     shown["ackId"], shown["record"]["timestampMs"] = first["ackId"], first["record"]["timestampMs"]
     assert first == shown
     assert redriven["record"]["keyText"] == "order-2"

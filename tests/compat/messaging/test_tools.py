@@ -17,8 +17,9 @@ from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.compat.clients.programs import go
-from tests.compat.messaging.programs import EXAMPLES, GUIDE, PUBLISHING, REFERENCE, STATE, WORKERS, blocks
+from tests.compat.messaging.programs import EXAMPLES
 from tests.compat.messaging.stopping_server import stopping_server
+from tests.support.examples import example, examples
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
@@ -33,9 +34,9 @@ ENVOY = (ROOT / "deploy/envoy/envoy.yaml").read_text("utf-8")
 def test_the_commands_of_the_guide_work_on_a_new_cluster(tmp_path: Path) -> None:
     """Local nodes take the place of the containers."""
     (grpcurl,) = go(MODULE, GRPCURL, tmp_path / "grpcurl")
-    start, publish, read = blocks(GUIDE, "sh")
-    (curl,) = blocks(STATE, "sh")
-    _, create = start.splitlines()
+    publish, read = examples("grpc/grpcurl/")
+    curl = example("grpc/events")
+    _, create = example("grpc/start").splitlines()
     with three_nodes(tmp_path / "cluster") as cluster:
         ottla(cluster, *create.removeprefix("docker compose exec node1 ottla ").split())
         responses = [
@@ -49,7 +50,7 @@ def test_the_commands_of_the_guide_work_on_a_new_cluster(tmp_path: Path) -> None
             for command in (publish, read, curl.replace("127.0.0.1:19391", cluster.node(1).http))
         ]
     published, messages, events = responses
-    assert json.loads(published) == json.loads(blocks(GUIDE, "json")[0])
+    assert json.loads(published) == json.loads(example("grpc/published"))
     first, second = map(json.loads, re.findall(rb"^{.*?^}", messages, re.DOTALL | re.MULTILINE))
     assert list(first) == ["cursor"]
     assert [item["record"]["value_text"] for item in second["records"]] == ["hello"]
@@ -57,12 +58,11 @@ def test_the_commands_of_the_guide_work_on_a_new_cluster(tmp_path: Path) -> None
     assert events.endswith(b"event: end\ndata: {}\n\n")
 
 
-def test_grpcurl_logs_in_as_the_reference_says(tmp_path: Path) -> None:
+def test_grpcurl_logs_in_as_the_guide_says(tmp_path: Path) -> None:
     (grpcurl,) = go(MODULE, GRPCURL, tmp_path / "grpcurl")
-    variables = "".join(re.findall(r"^export .*\n", blocks(REFERENCE, "bash")[0], re.MULTILINE))
-    options = re.search(r"grpcurl takes `(.*?)`", REFERENCE.read_text("utf-8"))
-    assert options
-    publish = blocks(GUIDE, "sh")[1].replace("grpcurl", grpcurl, 1).replace("-plaintext", options[1])
+    variables = "".join(re.findall(r"^export .*\n", example("grpc/tls"), re.MULTILINE))
+    options = example("grpc/grpcurl-tls").strip()
+    publish = example("grpc/grpcurl/publish").replace("grpcurl", grpcurl, 1).replace("-plaintext", options)
     with Embedded(tmp_path / "ottla-data", nodes=1, processes=True, secure=True) as cluster:
         cluster.topic("orders")
         publish = publish.replace("127.0.0.1:19091", LocalCluster(tmp_path / "ottla-data").node(1).grpc)
@@ -73,7 +73,7 @@ def test_grpcurl_logs_in_as_the_reference_says(tmp_path: Path) -> None:
 def test_the_code_of_the_guide_is_from_the_python_example() -> None:
     sources = [path.read_text("utf-8") for path in EXAMPLES.glob("python/*.py")]
     lines = {line.strip() for source in sources for line in source.splitlines()}
-    code = "".join(block for page in (PUBLISHING, WORKERS, STATE) for block in blocks(page, "python"))
+    code = "".join(examples("grpc/excerpt/"))
     assert {line.strip() for line in code.splitlines()} - lines == {"..."}
 
 

@@ -1,4 +1,4 @@
-"""Follows docs/guides/move-from-kafka.md from Apache Kafka to Ottla and back. Both clusters are secure."""
+"""Follows docs/kafka/migration.md from Apache Kafka to Ottla and back. Both clusters are secure."""
 
 import asyncio
 import os
@@ -27,15 +27,13 @@ from ottla.local.security_files import SecurityFiles
 from tests.compat.clients.programs import java
 from tests.compat.move.apache_kafka import PASSWORD, USER, apache_kafka
 from tests.compat.move.clients import Clients, Record
-from tests.support.security_page import blocks, until
+from tests.support.examples import example
+from tests.support.security_page import until
 from tests.support.timeouts import LIMIT_S, LONG_LEASE
 from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("java"), pytest.mark.timeout(1100)]
 
-PAGE = "docs/guides/move-from-kafka.md"
-CREATE, COPY, STOP = "2. Create the topics and ACLs", "3. Copy the records", "4. Stop the clients"
-COMPARE, SWITCH, SECURE = "5. Compare", "6. Switch the clients", "Secure clusters"
 LONG_AGO_MS = 1_700_000_000_000
 ACLS = [
     ("TOPIC", "orders", "LITERAL", "User:shop", "*", "WRITE", "ALLOW"),
@@ -62,8 +60,8 @@ class Terminal:
         self._environment = environment
         self._kafka_address = kafka_address
 
-    def block(self, heading: str, number: int = 0, language: str = "sh") -> str:
-        text = blocks(PAGE, heading, language)[number]
+    def block(self, name: str) -> str:
+        text = example(f"move/{name}")
         return text.replace("kafka:9092", self._kafka_address).replace("path/to/clone", str(ROOT))
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
@@ -89,11 +87,11 @@ class Terminal:
         return result.stdout
 
     def failed_comparison(self) -> str:
-        return self.fails(self.block(COMPARE).replace("--correct-groups", ""))
+        return self.fails(self.block("compare").replace("--correct-groups", ""))
 
     def wait_for_lag(self, output: str = "the lag is 0\n") -> None:
         def has_output() -> bool:
-            result = self.run(self.block(STOP))
+            result = self.run(self.block("lag"))
             print(result.stdout, result.stderr)
             return result.stdout == output
 
@@ -102,7 +100,7 @@ class Terminal:
     @contextmanager
     def mirror_maker(self, stop: signal.Signals = signal.SIGTERM) -> Iterator[Path]:
         """Run MirrorMaker, and return the file with its output."""
-        command, log = self.block(COPY, 1).split(), self.folder / "mirror-maker.log"
+        command, log = self.block("mirror").split(), self.folder / "mirror-maker.log"
         with (
             log.open("w") as output,
             subprocess.Popen(command, cwd=self.folder, env=self._environment, stdout=output, stderr=output) as process,
@@ -154,15 +152,15 @@ def new_terminal(folder: Path, java_command: Sequence[str], files: SecurityFiles
 
 
 def prepare(terminal: Terminal, files: SecurityFiles) -> None:
-    terminal.succeeds(terminal.block("1. Prepare"))
-    old = terminal.block("1. Prepare", language="ini") + terminal.block(SECURE, language="ini")
+    terminal.succeeds(terminal.block("prepare"))
+    old = terminal.block("address") + terminal.block("login")
     (terminal.folder / "old.properties").write_text(old, "utf-8")
     terminal.succeeds(f"cp {files.clients}/admin.properties new.properties")
     store = "-storetype JKS -storepass changeit -keypass changeit"
     terminal.succeeds(f"keytool -importcert -noprompt -file {files.ca} -keystore truststore.jks {store}")
-    terminal.succeeds(terminal.block(SECURE))
+    terminal.succeeds(terminal.block("truststore"))
     terminal.succeeds(f"keytool -genkeypair -keyalg EC -dname CN=anna -keystore keystore.jks {store}")
-    terminal.succeeds(terminal.block(SECURE, 1))
+    terminal.succeeds(terminal.block("keystore"))
     # Raises ClientConfigError if Ottla's commands cannot use the key.
     ClientConfig({"ssl.keystore.type": "PEM", "ssl.keystore.location": terminal.folder / "client.pem"})
 
@@ -221,8 +219,8 @@ def fill_unusual_topics(kafka: Clients) -> None:
 
 
 def create_topics_and_file(terminal: Terminal) -> None:
-    for heading, number in ((CREATE, 0), (CREATE, 1), (COPY, 0)):
-        terminal.succeeds(terminal.block(heading, number))
+    for name in ("export", "apply", "configure"):
+        terminal.succeeds(terminal.block(name))
 
 
 def contents(cluster: Clients, topics: Mapping[str, int], isolation_level: str) -> dict[tuple[str, int], list[Record]]:
@@ -254,7 +252,7 @@ def copy_while_clients_run(setup: Setup, producer: Producer) -> None:
     write_transaction(producer, "open")
     kafka.create("newer")
     kafka.send("newer", b"since the export")
-    assert "orders-0: the lag is 404\n" in terminal.fails(terminal.block(STOP))
+    assert "orders-0: the lag is 404\n" in terminal.fails(terminal.block("lag"))
     assert "orders-0: the record at offset 101 is missing" in terminal.failed_comparison()
     with terminal.mirror_maker(signal.SIGKILL):
         terminal.wait_for_lag(
@@ -279,8 +277,8 @@ def compare_and_switch(setup: Setup) -> None:
     uncorrected = terminal.failed_comparison()
     for partition, group in (("orders-0", "reset"), ("orders-0", "late"), ("orders-2", "billing")):
         assert f"{partition}: group {group} could skip records" in uncorrected
-    assert terminal.succeeds(terminal.block(COMPARE)).endswith("the copy is complete\n")
-    terminal.succeeds(terminal.block(SWITCH))
+    assert terminal.succeeds(terminal.block("compare")).endswith("the copy is complete\n")
+    terminal.succeeds(terminal.block("switch"))
 
     topics = kafka.topics()
     own_topics = {name for name in ottla.topics() if name.startswith("mm2-") or name == "old.checkpoints.internal"}
@@ -299,8 +297,8 @@ def compare_and_switch(setup: Setup) -> None:
 def fetch_from_a_forgotten_producer(setup: Setup) -> None:
     terminal, kafka, ottla = setup
     kafka.send("orders", b"forgotten", partition=2)
-    assert terminal.fails(terminal.block(STOP)) == "orders-2: the lag is 1\nproblems: 1\n"
-    terminal.succeeds(terminal.block(SWITCH, 1))
+    assert terminal.fails(terminal.block("lag")) == "orders-2: the lag is 1\nproblems: 1\n"
+    terminal.succeeds(terminal.block("late-records"))
     with terminal.mirror_maker() as log:
         terminal.wait_for_lag()
     assert "Unable to sync offsets" not in log.read_text("utf-8")
@@ -314,7 +312,7 @@ def fetch_a_refused_record(setup: Setup) -> None:
     kafka.send("large", *values)
     with terminal.mirror_maker() as log:
         until(lambda: "RecordTooLargeException" in log.read_text("utf-8"))
-    assert terminal.fails(terminal.block(STOP)) == "large-0: the lag is 2\nproblems: 1\n"
+    assert terminal.fails(terminal.block("lag")) == "large-0: the lag is 2\nproblems: 1\n"
     terminal.succeeds("ottla topics configs large --set max.message.bytes=4000000")
     with terminal.mirror_maker():
         terminal.wait_for_lag()
@@ -325,20 +323,20 @@ def move_back(setup: Setup) -> None:
     terminal, kafka, ottla = setup
     topics = kafka.topics()
     terminal.succeeds("mv old.properties swapped; mv new.properties old.properties; mv swapped new.properties")
-    assert "orders-0: the new cluster already has records" in terminal.fails(terminal.block(COPY))
+    assert "orders-0: the new cluster already has records" in terminal.fails(terminal.block("configure"))
     kafka.delete(*topics)
     for topic, partitions in topics.items():
         kafka.create(
             topic, partitions, {key: ottla.setting(topic, key) for key in ("cleanup.policy", "max.message.bytes")}
         )
-    terminal.succeeds(terminal.block(COPY))
+    terminal.succeeds(terminal.block("configure"))
     with terminal.mirror_maker():
         terminal.wait_for_lag()
-    assert terminal.succeeds(terminal.block(COMPARE)).endswith("the copy is complete\n")
+    assert terminal.succeeds(terminal.block("compare")).endswith("the copy is complete\n")
     assert_nothing_is_lost(ottla, kafka, topics)
     kafka.delete("audit")
     kafka.create("audit")
-    assert "audit-0: MirrorMaker would leave out the records" in terminal.fails(terminal.block(COPY))
+    assert "audit-0: MirrorMaker would leave out the records" in terminal.fails(terminal.block("configure"))
 
 
 def test_a_user_of_the_page_loses_nothing(setup: Setup) -> None:

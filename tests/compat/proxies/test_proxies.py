@@ -1,4 +1,4 @@
-"""Clients that are generated from proto/ alone, behind nginx and haproxy as docs/reference/clients.md sets them up.
+"""Clients that are generated from proto/ alone, behind nginx and haproxy as docs/grpc/partitions.md sets them up.
 
 The programs stay idle for longer than the proxies' idle timeout.
 """
@@ -21,25 +21,18 @@ from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import ROOT, fetch, go, node
 from tests.compat.messaging.programs import EXAMPLES
 from tests.compat.proxies.running import running
+from tests.support.examples import example
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy", "go", "node")]
 
 HERE = Path(__file__).parent
 PROTO = ROOT / "proto"
-DOCUMENT = ROOT / "docs/reference/clients.md"
 PROGRAMS_SILENCE_S = 25
 
 
-def _block(language: str) -> str:
-    """Return the document's first code block in a language."""
-    found = re.search(rf"^```{language}\n(.*?)^```", DOCUMENT.read_text("utf-8"), re.DOTALL | re.MULTILINE)
-    assert found is not None, language
-    return found[1]
-
-
 class Programs(NamedTuple):
-    """Commands to run in the folder: a program that stays idle for a while, and the document's program."""
+    """Commands to run in the folder: a program that stays idle for a while, and the example."""
 
     folder: Path
     silent: list[str]
@@ -69,7 +62,7 @@ class Proxied:
     @contextmanager
     def behind(self, proxy: str, folder: Path) -> Iterator[str]:
         """Run the proxy and yield a bootstrap address. Skips if the proxy is not installed."""
-        with running(proxy, self.each_node(_block(proxy)), self.ports[1], folder):
+        with running(proxy, self.each_node(example(f"grpc/proxy/{proxy}")), self.ports[1], folder):
             yield f"127.0.0.1:{self.ports[1]}"
 
 
@@ -90,18 +83,18 @@ def in_node(tmp_path_factory: pytest.TempPathFactory) -> Programs:
     folder = tmp_path_factory.mktemp("node")
     command = node(HERE / "node", folder)
     shutil.copytree(PROTO, folder / "proto")
-    (folder / "shown.mjs").write_text(_block("javascript"), "utf-8")
+    shutil.copy(EXAMPLES / "partitions/main.mjs", folder / "shown.mjs")
     return Programs(folder, [*command, "idle.mjs"], [*command, "shown.mjs"])
 
 
 @pytest.fixture(scope="module")
 def in_go(tmp_path_factory: pytest.TempPathFactory) -> Programs:
-    """The Go programs, with code that is generated as the document says."""
+    """The Go programs, with code that is generated as the example says."""
     folder = tmp_path_factory.mktemp("go") / "fruit"
     shutil.copytree(HERE / "go", folder)
     shutil.copy(EXAMPLES / "go/buf.gen.yaml", folder)
     fetch(["go", "mod", "download"], folder)
-    (folder / "main.go").write_text(_block("go"), "utf-8")
+    shutil.copy(EXAMPLES / "partitions/main.go", folder)
     buf = str(Path(sys.executable).with_name("buf"))
     subprocess.run([buf, "generate", str(PROTO)], cwd=folder, check=True)
     silent = go(folder, "./idle", folder / "silent")

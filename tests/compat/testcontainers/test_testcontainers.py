@@ -1,6 +1,5 @@
-"""The stock Kafka modules of Testcontainers start the image, as docs/guides/testing-your-app.md says."""
+"""The stock Kafka modules of Testcontainers start the image, as docs/python/testing.md says."""
 
-import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
@@ -12,8 +11,8 @@ from testcontainers.community.kafka import KafkaContainer
 
 from tests.compat.clients.programs import go, java, node
 from tests.integration.operations.compose import Compose, build, docker
+from tests.support.examples import example
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT
 
 HERE = Path(__file__).parent
 RUN_S = 600
@@ -83,8 +82,7 @@ def test_python() -> None:
 
 
 def test_the_snippets_of_the_guide_are_those_that_run_here() -> None:
-    guide = (ROOT / "docs/guides/testing-your-app.md").read_text("utf-8")
-    snippets = dict(re.findall(r"```(\w+)\n(.*?)```", guide.partition("## Testcontainers")[2], re.DOTALL))
     programs = {"java": "java/RoundTrip.java", "go": "go/main.go", "js": "node/round-trip.mjs", "py": __file__}
     for language, program in programs.items():
-        assert " ".join(snippets[language].split()) in " ".join((HERE / program).read_text("utf-8").split())
+        snippet = example(f"testcontainers/{language}")
+        assert " ".join(snippet.split()) in " ".join((HERE / program).read_text("utf-8").split())

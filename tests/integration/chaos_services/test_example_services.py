@@ -1,13 +1,13 @@
 """The services of examples/chaos get the right verdicts, from a test that runs in their compose project."""
 
 import json
-import re
 import shutil
 from pathlib import Path
 
 import pytest
 
 from tests.integration.operations.compose import ROOT, Compose, alone, build, docker
+from tests.support.examples import example
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(1100)]
 
@@ -60,9 +60,7 @@ def test_a_service_gets_its_verdict_and_keeps_its_containers(
 
 
 def test_the_compose_file_of_the_guide_finds_a_mistake_with_one_command(tmp_path: Path) -> None:
-    guide = (ROOT / "docs/guides/chaos-services.md").read_text(encoding="utf-8")
-    (text,) = re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL)
-    (command,) = re.findall(r"^docker compose (run .*)", guide, re.MULTILINE)
+    text, command = example("chaos/services/compose"), example("chaos/services/run").removeprefix("docker compose ")
     file, override = tmp_path / "compose.yaml", tmp_path / "override.json"
     file.write_text(text, encoding="utf-8")
     image = {"context": str(EXAMPLE / "billing"), "network": "host", "args": ["MAVEN_IMAGE", "JAVA_IMAGE"]}

@@ -1,4 +1,4 @@
-"""Takes the screenshots of docs/guides/console.md, and measures the size and first paint of each page.
+"""Takes the screenshots of docs/operations/console.md, and measures the size and first paint of each page.
 
 Run it on an idle machine: `make screenshots`. It needs Chromium and pngquant.
 """

@@ -1,4 +1,4 @@
-"""The console behind nginx as in docs/reference/console.md, and what it says about things it cannot know."""
+"""The console behind nginx as in docs/operations/console.md, and what it says about things it cannot know."""
 
 import random
 import re
@@ -15,8 +15,8 @@ from ottla.sync import Admin, Consumer, Producer
 from tests.compat.proxies.running import running as running_proxy
 from tests.integration.conftest import running
 from tests.integration.console.tab import ConsoleTab
+from tests.support.examples import example
 from tests.support.timeouts import LONG_LEASE
-from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 
@@ -33,7 +33,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 @contextmanager
 def proxy(folder: Path, node: str) -> Iterator[str]:
     """Run nginx in front of a node, and return its host:port. It does not tell the node the prefix."""
-    (location,) = re.findall(r"(?ms)^location /ottla/ .*?^}", (ROOT / "docs/reference/console.md").read_text("utf-8"))
+    location = example("console/nginx")
     location = re.sub(r".*X-Forwarded-Prefix.*", "", location).replace("127.0.0.1:19391", node)
     port = free_base_port(1, random.Random()) + 1
     server = f"server {{ listen 127.0.0.1:{port}; location / {{ return 404; }} {location.replace('/ottla', PREFIX)} }}"

@@ -1,4 +1,4 @@
-"""Follows docs/guides/operations/hosts.md and backup.md, behind firewalls that allow only the listed ports."""
+"""Follows docs/operations/hosts.md and backups.md, behind firewalls that allow only the listed ports."""
 
 import json
 import re
@@ -8,13 +8,12 @@ import pytest
 
 from tests.integration.hosts.data_center import NODE_IDS, DataCenter, data_center, until
 from tests.integration.node_logs import COMPLAINTS
-from tests.support.security_page import blocks
+from tests.support.examples import example
 from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("network-namespaces", "systemd")]
 
-HOSTS, BACKUP = "docs/guides/operations/hosts.md", "docs/guides/operations/backup.md"
-PAGE = (ROOT / HOSTS).read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/operations/hosts.md").read_text(encoding="utf-8")
 PORTS = {source: re.findall(rf"^\| (\d+) \| {source} \|", PAGE, re.MULTILINE) for source in ("clients", "nodes")}
 COMPOSE_COMMANDS = dict(re.findall(r"^\| `(systemctl .*)` \| `(.*)` \|$", PAGE, re.MULTILINE))
 KAFKA_PRODUCER = """python - <<'END'
@@ -40,7 +39,7 @@ class Operator:
     def __init__(self, center: DataCenter, variant: str) -> None:
         self.center = center
         self.uses_compose = variant == "compose"
-        self._start_heading = f"Start with {variant}"
+        self._start = f"hosts/start-with-{variant}"
 
     def run(self, script: str) -> str:
         """Run commands in the shell that the pages have left behind."""
@@ -54,13 +53,13 @@ class Operator:
     def _save_shell(self) -> str:
         return f'{{ echo "cd $PWD"; export -p | grep OTTLA_ || true; }} > {self.center.home}/shell'
 
-    def follow(self, page: str, heading: str) -> str:
-        return self.run("".join(blocks(page, heading, "sh")))
+    def follow(self, name: str) -> str:
+        return self.run(example(name))
 
     def install_on_new_hosts(self) -> None:
         self.center.boot_hosts(with_docker=self.uses_compose)
-        self.follow(HOSTS, "Copy the files")
-        self.follow(HOSTS, self._start_heading)
+        self.follow("hosts/copy")
+        self.follow(self._start)
 
     def log_of(self, node_id: int) -> str:
         return self.center.run_on(node_id, "docker compose logs" if self.uses_compose else "cat /var/log/ottla.log")
@@ -77,18 +76,18 @@ def test_the_pages_give_a_secure_cluster_and_restore_it(tmp_path: Path, variant:
         operator = Operator(center, variant)
         if not operator.uses_compose:
             center.download_wheels()
-        operator.follow(HOSTS, "Certificates and settings")
+        operator.follow("hosts/settings")
         operator.install_on_new_hosts()
-        assert "3 replicas each" in operator.follow(HOSTS, "Check the cluster")
+        assert "3 replicas each" in operator.follow("hosts/check")
         assert re.search(r"min.insync.replicas +2", operator.run("ottla topics configs orders"))
         _check_ports_and_addresses(operator)
         if not operator.uses_compose:
             assert center.run_on(1, "systemd-analyze verify /etc/systemd/system/ottla.service") == ""
-        assert operator.follow(HOSTS, "Pin the cluster id").count("healthy: 3 nodes are up") == 3
-        operator.follow(HOSTS, "Renew the certificates")
+        assert operator.follow("hosts/pin").count("healthy: 3 nodes are up") == 3
+        operator.follow("hosts/renew")
         until(lambda: all(operator.log_of(node).count("certificates reloaded") >= 4 for node in NODE_IDS), "renewals")
         _crash_a_node(operator)
-        operator.follow(BACKUP, "Back up three hosts")
+        operator.follow("backups/hosts/copy")
         for node_id in NODE_IDS:
             log = operator.log_of(node_id)
             assert not COMPLAINTS.search(log)
@@ -128,9 +127,8 @@ def _lose_everything_and_restore(operator: Operator) -> None:
     operator.run("echo after-the-backup | ottla produce orders")
     operator.center.destroy_hosts()
     operator.center.run("rm -r ottla-cluster shell")
-    unpack, restore = blocks(BACKUP, "Restore three hosts", "sh")
-    operator.run(unpack)
+    operator.follow("backups/hosts/unpack")
     operator.install_on_new_hosts()
     until(lambda: all("remove cluster.id" in operator.log_of(node) for node in NODE_IDS), "nodes that form no cluster")
-    operator.run(restore)
+    operator.follow("backups/hosts/restore")
     assert operator.records() == RECORDS

@@ -1,4 +1,4 @@
-"""A Kubernetes cluster of the real control plane and the stand-ins, in which tests follow the Kubernetes guides."""
+"""A Kubernetes cluster of the real control plane and the stand-ins, in which tests follow the page on Kubernetes."""
 
 import os
 import re
@@ -24,12 +24,12 @@ from tests.integration.kubernetes.volumes import Volumes
 from tests.integration.node_logs import assert_quiet
 from tests.integration.own_network import in_own_network
 from tests.needs import find_program
+from tests.support.examples import examples
 from tests.support.timeouts import LIMIT_S, LONG_LEASE
 from tests.support.tracked import ROOT
 
-PAGES = (ROOT / "docs/guides/kubernetes.md", ROOT / "docs/guides/operations/kubernetes.md")
 MANIFESTS = "deploy/kubernetes"
-BLOCK = re.compile(r"^```(sh|yaml)\n(.*?)^```", re.DOTALL | re.MULTILINE)
+YAML_KEY = re.compile(r"\w+:\s")
 SYNC_PAUSE_S = 0.25
 # The stand-in has no streaming server, so `kubectl exec POD -- COMMAND` uses the pod's launcher.
 SHELL_PRELUDE = """
@@ -42,16 +42,6 @@ kubectl() {
 
 in_own_namespaces = partial(in_own_network, namespaces=("--pid", "--kill-child", "--mount-proc"), limit_s=850)
 """Runs a test with its own network, mounts and process ids, so that nothing outlives it."""
-
-
-def page_sections() -> dict[str, list[tuple[str, str]]]:
-    """Return the language and text of the pages' `sh` and `yaml` blocks, for each heading that has some."""
-    parts = re.split(r"^##+ (.+)\n", "".join(page.read_text(encoding="utf-8") for page in PAGES), flags=re.MULTILINE)
-    return {
-        heading: blocks
-        for heading, text in zip(parts[1::2], parts[2::2], strict=True)
-        if (blocks := BLOCK.findall(text))
-    }
 
 
 class KubernetesCluster:
@@ -70,13 +60,13 @@ class KubernetesCluster:
         kustomization["configMapGenerator"][0]["literals"] += settings
         base.write_text(yaml.safe_dump(kustomization))
 
-    def follow(self, heading: str, replacements: Mapping[str, str] | None = None) -> str:
-        """Run a section's `sh` blocks, and put its `yaml` blocks into kustomization.yaml. Returns the output."""
+    def follow(self, procedure: str, replacements: Mapping[str, str] | None = None) -> str:
+        """Run a procedure's commands, and put its YAML blocks into kustomization.yaml. Returns the output."""
         output = ""
-        for language, text in page_sections()[heading]:
+        for text in examples(f"kubernetes/{procedure}/"):
             for old, new in (replacements or {}).items():
                 text = text.replace(old, new)
-            if language == "sh":
+            if not YAML_KEY.match(text):
                 output += self.run(text)
             else:
                 path = self.folder / MANIFESTS / "kustomization.yaml"

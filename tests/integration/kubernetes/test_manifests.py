@@ -1,5 +1,6 @@
 """The manifests are valid, and agree with the settings of a node. These tests need no Kubernetes cluster."""
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -10,7 +11,7 @@ from kubernetes_validate import validate
 
 from ottla.cluster.settings.endpoints import PEER, advertised, control_port, listeners, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig, load
-from tests.integration.kubernetes.cluster import MANIFESTS, page_sections
+from tests.integration.kubernetes.cluster import MANIFESTS
 from tests.integration.kubernetes.pod_spec import (
     Resource,
     allowed_ports,
@@ -102,6 +103,9 @@ def test_a_node_has_an_hour_to_catch_up_and_an_hour_to_wait_for_its_stop(resourc
     assert pod["spec"]["terminationGracePeriodSeconds"] > 3600 + STOP_S
 
 
-def test_the_nightly_tests_follow_every_section_of_the_page() -> None:
+def test_the_nightly_tests_follow_every_block_of_the_page() -> None:
     source = Path(__file__).with_name("test_procedures.py").read_text(encoding="utf-8")
-    assert [heading for heading in page_sections() if f'"{heading}"' not in source] == []
+    page = (ROOT / "docs/operations/kubernetes.md").read_text(encoding="utf-8")
+    procedures = re.findall(r"<!-- example: kubernetes/([\w-]+)/", page)
+    assert len(procedures) == page.count("```") // 2, "give each block an id"
+    assert [name for name in procedures if f'"{name}"' not in source] == []

@@ -1,4 +1,4 @@
-"""The procedures of the Kubernetes guides, with a real control plane and real nodes, while producers write."""
+"""The procedures of the page on Kubernetes, with a real control plane and real nodes, while producers write."""
 
 import asyncio
 import json
@@ -35,8 +35,8 @@ WAITING = "waiting to stop"
 @contextmanager
 def installed_cluster(folder: Path) -> Iterator[KubernetesCluster]:
     with kubernetes_cluster(folder) as cluster:
-        cluster.follow("Preparing")
-        cluster.follow("Installing")
+        cluster.follow("preparing")
+        cluster.follow("installing")
         yield cluster
 
 
@@ -122,18 +122,18 @@ def images(cluster: KubernetesCluster) -> list[str]:
 def test_scaling_and_growing_volumes_restart_no_other_node_and_data_outlasts_an_uninstall(tmp_path: Path) -> None:
     with installed_cluster(tmp_path) as cluster:
         with nothing_lost() as acknowledged, no_write_refused(cluster):
-            cluster.follow("Growing the volumes")
-            cluster.follow("Adding nodes")
+            cluster.follow("growing-the-volumes")
+            cluster.follow("adding-nodes")
             claims = cluster.api.items(CLAIMS)
             assert [claim["status"]["capacity"]["storage"] for claim in claims] == ["50Gi"] * 5
-            cluster.follow("Removing a node")
-            output = cluster.follow("Removing a node", {"count: 4": "count: 3", "-5": "-4", " 5": " 4"})
+            cluster.follow("removing-a-node")
+            output = cluster.follow("removing-a-node", {"count: 4": "count: 3", "-5": "-4", " 5": " 4"})
             assert "3 nodes are up" in output
         assert_orderly_stops(cluster, "ottla-4", "ottla-5")
 
-        cluster.follow("Uninstalling")
+        cluster.follow("uninstalling")
         assert_orderly_stops(cluster, *PODS, "ottla-4", "ottla-5")
-        cluster.follow("Installing", {"topics create orders --partitions 6": "topics describe orders"})
+        cluster.follow("installing", {"topics create orders --partitions 6": "topics describe orders"})
         stored = cluster.run("kubectl exec ottla-1 -- ottla consume orders --from-beginning -e")
         assert acknowledged == set(stored.split())
 
@@ -142,7 +142,7 @@ def test_scaling_and_growing_volumes_restart_no_other_node_and_data_outlasts_an_
 def test_a_drain_and_a_lost_machine_do_not_interrupt_writes(tmp_path: Path) -> None:
     with installed_cluster(tmp_path) as cluster, nothing_lost(), no_write_refused(cluster):
         drained = cluster.kubelet.latest_worker("ottla-2")
-        cluster.follow("Draining a machine")
+        cluster.follow("draining-a-machine")
         assert_orderly_stops(cluster, "ottla-2")
         lost = cluster.kubelet.latest_worker("ottla-2")
         assert lost.machine != drained.machine
@@ -150,23 +150,23 @@ def test_a_drain_and_a_lost_machine_do_not_interrupt_writes(tmp_path: Path) -> N
         lost.power_off.set()
         # With no machine to move to, the new pod stays pending, as it does when its local volume is lost.
         cluster.run(f"kubectl cordon {' '.join(MACHINES)}")
-        cluster.follow("Losing a machine")
+        cluster.follow("losing-a-machine")
         cluster.run("kubectl wait pod/ottla-2 --for create --timeout 2m")
         lost_volume = volume_of(cluster, "ottla-2")
         uncordon = "kubectl uncordon --selector kubernetes.io/hostname"
-        cluster.follow("If the volume is lost, too", {"--for create": f"--for create; {uncordon}"})
+        cluster.follow("losing-a-volume", {"--for create": f"--for create; {uncordon}"})
         assert volume_of(cluster, "ottla-2") != lost_volume
 
 
 @in_own_namespaces
 def test_a_broken_image_stops_after_one_pod_and_a_good_one_repairs_it(tmp_path: Path) -> None:
     with installed_cluster(tmp_path) as cluster, nothing_lost(), no_write_refused(cluster):
-        cluster.follow("Upgrading", {"0.6.0": BROKEN_TAG, "kubectl rollout status": "exit #"})
+        cluster.follow("upgrading", {"0.6.0": BROKEN_TAG, "kubectl rollout status": "exit #"})
         wait_until(lambda: cluster.kubelet.latest_worker("ottla-3").restarts >= 5, "the broken pod keeps restarting")
         assert images(cluster) == ["0.5.0", "0.5.0", BROKEN_TAG]
         assert [worker.name for worker in cluster.kubelet.workers.values() if worker.is_terminating] == ["ottla-3"]
 
-        cluster.follow("Upgrading")
+        cluster.follow("upgrading")
         assert images(cluster) == ["0.6.0"] * 3
 
 
@@ -175,9 +175,9 @@ def test_a_rollout_of_new_settings_outlasts_stale_dns_answers(tmp_path: Path) ->
     with installed_cluster(tmp_path) as cluster, nothing_lost(), no_write_refused(cluster):
         cluster.dns.cache_s = 30
         description = json.loads(cluster.run("kubectl exec ottla-1 -- ottla cluster describe --json"))
-        cluster.follow("Changing settings", {"YOUR-CLUSTER-ID": description["cluster_id"]})
+        cluster.follow("changing-settings", {"YOUR-CLUSTER-ID": description["cluster_id"]})
         assert_orderly_stops(cluster, *PODS)
-        cluster.follow("How pods restart")
+        cluster.follow("how-pods-restart")
         assert all(cluster.kubelet.latest_worker(name).log.read_text().startswith("{") for name in PODS)
 
 
@@ -185,7 +185,7 @@ def test_a_rollout_of_new_settings_outlasts_stale_dns_answers(tmp_path: Path) ->
 def test_the_pods_get_the_credentials_of_a_bucket(tmp_path: Path) -> None:
     with installed_cluster(tmp_path) as cluster:
         (cluster.folder / "bucket.env").write_text("AWS_SECRET_ACCESS_KEY=hunter2\n")
-        cluster.follow("Backups")
+        cluster.follow("backups")
         assert cluster.run("kubectl exec ottla-1 -- printenv AWS_SECRET_ACCESS_KEY") == "hunter2\n"
 
 
@@ -227,8 +227,8 @@ def test_a_node_that_cannot_be_spared_waits_until_its_grace_period_ends(tmp_path
 @in_own_namespaces
 def test_tls_logins_renewal_and_access_from_outside(tmp_path: Path) -> None:
     with kubernetes_cluster(tmp_path) as cluster:
-        for heading in ("Preparing", "TLS and logins", "Installing", "Prometheus"):
-            cluster.follow(heading)
+        for procedure in ("preparing", "tls-and-logins", "installing", "prometheus"):
+            cluster.follow(procedure)
         trust = ssl.create_default_context(cafile=tmp_path / "ottla-certs/ca.pem")
         login = ("prometheus", (tmp_path / "prometheus.password").read_text())
         monitor = yaml.safe_load((tmp_path / MANIFESTS / "overlays/pod-monitor/pod-monitor.yaml").read_text())
@@ -243,11 +243,11 @@ def test_tls_logins_renewal_and_access_from_outside(tmp_path: Path) -> None:
         )
         os.environ["OTTLA_CLIENT_CONFIG"] = str(tmp_path / "admin.toml")
         with nothing_lost():
-            cluster.follow("Renewing certificates")
+            cluster.follow("renewing-certificates")
             renewed, address = (tmp_path / "ottla-certs/node1.pem").read_text(), ("ottla-1.ottla-nodes.ottla.svc", 8080)
             wait_until(lambda: ssl.get_server_certificate(address) in renewed, "node 1 has loaded its certificate")
             assert_orderly_stops(cluster)
-            cluster.follow("Access from outside")
+            cluster.follow("access-from-outside")
         assert_orderly_stops(cluster, *PODS)
 
         outside = "--client-config admin.toml --bootstrap ottla-external.example.org:9091"

@@ -1,7 +1,6 @@
 """Delayed records on a real cluster arrive once and never early, even when nodes die."""
 
 import itertools
-import re
 import sys
 import time
 import uuid
@@ -18,7 +17,7 @@ from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.records.key_partition import partition_for_key
 from ottla.test_cluster.cluster import Cluster
 from ottla.v1 import messaging_pb2 as pb
-from tests.compat.clients.programs import ROOT
+from tests.support.examples import example
 from tests.support.publishing import places, publish_with_retries, refusal, request
 
 DELAY_MS = 1000
@@ -112,12 +111,9 @@ def test_a_stream_takes_records_for_now_and_for_later(ottla_cluster: Cluster, li
 def test_the_pages_program_does_what_it_says(
     ottla_cluster: Cluster, listeners: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (ROOT / "docs/reference/grpc.md").read_text("utf-8").partition("## Delayed records")[2]
-    program = re.search(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
-    assert program is not None
     topic = ottla_cluster.topic()
     monkeypatch.setattr(sys, "argv", ["program.py", "", topic])
-    exec(program[1], {"client": listeners[0], "pb": pb, "sys": sys, "uuid": uuid})
+    exec(example("grpc/delayed"), {"client": listeners[0], "pb": pb, "sys": sys, "uuid": uuid})
     found = [each.value for each in ottla_cluster.read(topic, 2)]
     assert found == [b"your table is ready", b"how was it?"]
 

@@ -1,4 +1,4 @@
-"""Runs the commands that docs/guides/compose.md gives for deploy/compose/backup.yml."""
+"""Runs the commands that docs/operations/backups.md gives for deploy/compose/backup.yml."""
 
 import os
 import subprocess
@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.operations.compose import COMMAND_S, ROOT, Compose, removed_afterwards
 from tests.needs import find_program
-from tests.support.security_page import blocks
+from tests.support.examples import example
 
 pytestmark = [
     pytest.mark.level("nightly"),
@@ -39,7 +39,7 @@ def test_the_backup_survives_the_loss_of_all_volumes(tmp_path: Path, monkeypatch
     monkeypatch.setenv("SEAWEEDFS_DATA", str(tmp_path / "backups"))
     (tmp_path / "seaweedfs.yml").write_text(LOCAL_SEAWEEDFS, encoding="utf-8")
     files = [ROOT / "deploy/compose/backup.yml", tmp_path / "seaweedfs.yml"]
-    (script,) = blocks("docs/guides/compose.md", "Backups with Docker compose", "sh")
+    script = example("backups/seaweedfs")
     with removed_afterwards(Compose("ottla-seaweedfs", "127.0.0.49", overrides=files)) as compose:
         command = ["bash", "-ec", script.replace("docker compose", compose.command)]
         environment = {**os.environ, "OTTLA_HOST": compose.host}

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides/backup.md and docs/guides/tiered-storage.md, with a folder as the store."""
+"""Runs the commands of docs/operations/backups.md, with a folder as the store."""
 
 import json
 import os
@@ -15,7 +15,8 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.ottla.cli import conftest
 from tests.ottla.cli.conftest import Ottla
-from tests.support.security_page import blocks, until
+from tests.support.examples import example, examples
+from tests.support.security_page import until
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(600)]
 ottla = conftest.ottla
@@ -48,13 +49,13 @@ def get(cluster: LocalCluster, path: str) -> str:
 
 
 def test_backup_page(cluster: LocalCluster, ottla: Ottla) -> None:
-    def follow(heading: str) -> str:
-        return shell(cluster, "".join(blocks("docs/guides/backup.md", heading, "sh")))
+    def follow(name: str) -> str:
+        return shell(cluster, example(f"backups/{name}"))
 
-    assert "is intact" in follow("Try it")
+    assert "is intact" in follow("try")
     assert "ottla_backup_interval_seconds 300" in get(cluster, "/metrics")
     assert json.loads(get(cluster, "/api/v1/overview"))["restore_point_age_ms"] is not None
-    assert "Group offsets are not restored" in follow("Restore a topic")
+    assert "Group offsets are not restored" in follow("restore-topic")
     assert ottla("backup create").code == 0
     assert "choose one with --topic-id" in ottla("restore --topic orders").err
     deleted, _present = ottla("backup list --topic orders --json").facts
@@ -63,12 +64,12 @@ def test_backup_page(cluster: LocalCluster, ottla: Ottla) -> None:
     assert ottla("restore --topic", "").code == 2
     for point in ottla("backup list --json").facts:
         assert ottla(f"backup verify --at {point['time']} --json").facts == {"restore_point": point, "problems": []}
-    assert follow("Restore a cluster").endswith("no longer depends on the source.\n1\n2\n3\n")
+    assert follow("restore-cluster").endswith("no longer depends on the source.\n1\n2\n3\n")
     assert ottla("restore --json").facts["status"]["sources"] == []
 
 
 def test_tiered_storage_page(cluster: LocalCluster, ottla: Ottla) -> None:
-    write, read = blocks("docs/guides/tiered-storage.md", "Try it", "sh")
+    write, read = examples("backups/tiered/")
     shell(cluster, write)
     until(lambda: ottla("topics describe clicks --json").facts[0]["partitions"][0]["storage"]["size_bytes"] == 0)
     output = shell(cluster, read)
@@ -88,7 +89,7 @@ def test_tiered_storage_page(cluster: LocalCluster, ottla: Ottla) -> None:
     assert last.name in verified.err
     until(lambda: "`ottla backup accept-loss`" in ottla("cluster check").err)
     assert ottla("backup status").code == ottla("backup accept-loss", stdin="n\n").code == 1
-    (command,) = blocks("docs/reference/backup.md", "Lost objects", "sh")
+    command = example("backups/accept-loss")
     assert shell(cluster, f"echo y | {command}").strip() == "accepted 1 loss"
     assert [
         ottla(command).code for command in ("backup create", "backup verify", "backup status", "cluster check")

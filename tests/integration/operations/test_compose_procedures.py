@@ -1,4 +1,4 @@
-"""Runs the compose procedures of docs/guides/operations/ under client load."""
+"""Runs the compose procedures of docs/operations/runbook.md under client load."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Configurations that were written for Kafka run with Ottla's image: Apache's, and that of docs/start/from-kafka.md."""
+"""Configurations that were written for Kafka run with Ottla's image: Apache's, and that of docs/kafka/brokers.md."""
 
 import json
 import random
@@ -21,7 +21,7 @@ from ottla.v1.messaging_pb2 import PublishRequest
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.cluster.settings.kafka_examples import SERVER_PROPERTIES, combined_node, single_node, zookeeper_broker
 from tests.integration.operations.compose import Compose, build, docker
-from tests.support.security_page import blocks
+from tests.support.examples import example
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(900)]
@@ -91,8 +91,8 @@ def test_apaches_examples_run_with_only_the_image_changed(tmp_path: Path, nodes:
 
 @needs_compose
 def test_the_compose_file_of_the_page_keeps_its_data(tmp_path: Path) -> None:
-    (text,) = blocks("docs/start/from-kafka.md", "A compose file", "yaml")
-    (script,) = blocks("docs/start/from-kafka.md", "A compose file", "sh")
+    text = example("kafka/compose-file")
+    script = example("kafka/compose-commands")
     port = free_base_port(3, random.Random()) + 1
     with running(tmp_path, with_ports_from(port, text)) as compose:
         command = ["bash", "-ec", script.replace("docker compose", compose.command)]
@@ -159,7 +159,7 @@ def test_a_broker_with_zookeeper_scripts_and_a_container_that_creates_topics(tmp
 
 @needs_compose
 def test_the_reference_moves_data_from_the_anonymous_volume(tmp_path: Path) -> None:
-    (script,) = blocks("docs/reference/kafka-configuration.md", "The data directory", "sh")
+    script = example("kafka/move-volume")
     with running(tmp_path, json.dumps({"services": {"kafka": {"image": "ottla"}}})) as compose:
         compose("exec", "-T", "kafka", "ottla", "topics", "create", "orders")
         service = {"image": "ottla", "volumes": ["data:/bitnami/kafka"], "environment": zookeeper_broker()}

@@ -1,4 +1,4 @@
-"""Runs the procedures of docs/guides/operations/ on a live cluster: growth, a lost directory, a lost majority."""
+"""Runs the procedures of the runbook on a live cluster: growth, a lost directory, a lost majority."""
 
 import asyncio
 import random

@@ -10,15 +10,11 @@ from pathlib import Path
 import pytest
 
 from tests.integration.operations.compose import COMMAND_S, alone
+from tests.support.examples import example, examples
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT, copy_tracked
+from tests.support.tracked import copy_tracked
 
-PAGE = (ROOT / "docs/start/quickstart.md").read_text("utf-8")
-STEPS = [
-    step.partition("\n")[::2]
-    for block in re.findall(r"```console\n(.*?)```", PAGE, re.DOTALL)
-    for step in re.split(r"(?m)^\$ ", block)[1:]
-]
+STEPS = [step.partition("\n")[::2] for block in examples("quickstart/") for step in re.split(r"(?m)^\$ ", block)[1:]]
 """Each command and its output, in which `...` stands for any text."""
 HOST, OWNER = "127.0.0.59", 1234
 OVERLOADED = re.compile(r"INCONCLUSIVE: .*host was overloaded")
@@ -26,10 +22,8 @@ OVERLOADED = re.compile(r"INCONCLUSIVE: .*host was overloaded")
 
 
 def test_the_readme_has_the_commands_of_this_page_and_of_the_grpc_guide() -> None:
-    section = (ROOT / "README.md").read_text("utf-8").partition("## Quickstart")[2].partition("\n## ")[0]
-    commands = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).splitlines()
-    grpc_calls = re.findall(r"(?m)^grpcurl .*", (ROOT / "docs/guides/grpc.md").read_text("utf-8"))
-    assert [command for command in commands if command not in grpc_calls] == [command for command, _ in STEPS]
+    assert "".join(examples("readme/compose/")).splitlines() == [command for command, _ in STEPS]
+    assert example("readme/grpcurl") == "".join(examples("grpc/grpcurl/"))
 
 
 def test_the_commands_mean_the_same_in_powershell() -> None:

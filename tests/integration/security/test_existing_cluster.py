@@ -1,4 +1,4 @@
-"""An existing cluster gets logins and ACLs, as docs/guides/authentication.md describes it."""
+"""An existing cluster gets logins and ACLs, as docs/operations/security.md describes it."""
 
 import asyncio
 import subprocess

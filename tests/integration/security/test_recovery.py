@@ -1,4 +1,4 @@
-"""The first administrator, the audit log in a topic, and the recovery commands of docs/guides/authentication.md."""
+"""The first administrator, the audit log in a topic, and the recovery commands of docs/operations/security.md."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Runs the quick start of docs/guides/security.md, and then the other pages' examples for a secure cluster."""
+"""Runs the quick start of docs/operations/security.md, and then the other pages' examples for a secure cluster."""
 
 import json
 import os
@@ -17,8 +17,9 @@ import ottla.sync
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
+from tests.support.examples import example, examples
 from tests.support.prometheus import Prometheus
-from tests.support.security_page import blocks, until
+from tests.support.security_page import until
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
@@ -79,7 +80,7 @@ def terminal(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
     """The state after the quick start, whose commands must print what the page shows."""
     made = Terminal(tmp_path_factory.mktemp("page"))
     try:
-        for step in "".join(blocks("docs/guides/security.md", "Quick start", "console")).split("$ ")[1:]:
+        for step in "".join(examples("security/quick-start/")).split("$ ")[1:]:
             line, _, shown = step.partition("\n")
             output = made.run(line, int(shown.startswith(REFUSALS)))
             print(f"$ {line}\n{output}", end="")
@@ -105,20 +106,18 @@ def test_only_the_owner_can_read_secrets_and_no_log_has_them(terminal: Terminal)
     assert {stat.S_IMODE(each.stat().st_mode) for each in private} == {0o600}
 
 
-@pytest.mark.parametrize(
-    ("page", "language"), [("guides/python", "py"), ("guides/kafka", "python"), ("reference/grpc", "bash")]
-)
-def test_the_example_of_a_page_sends_a_record(terminal: Terminal, page: str, language: str) -> None:
-    (code,) = blocks(f"docs/{page}.md", "TLS and logins", language)
+@pytest.mark.parametrize("name", ["python/tls", "kafka/tls", "grpc/tls"])
+def test_the_example_of_a_page_sends_a_record(terminal: Terminal, name: str) -> None:
+    code = example(name)
     before = terminal.records()
-    terminal.run(code) if language == "bash" else terminal.run(f"'{sys.executable}' -", stdin=code)
+    terminal.run(code) if name == "grpc/tls" else terminal.run(f"'{sys.executable}' -", stdin=code)
     assert terminal.records() == before + 1
 
 
 def test_a_new_service_runs_with_the_rights_of_its_readme(terminal: Terminal) -> None:
     terminal.run("ottla new billing && cp billing/app.py .")
-    (commands,) = blocks(str(terminal.folder / "billing" / "README.md"), "On a secure cluster", "")
-    assert blocks("docs/guides/handlers/operations.md", "On a secure cluster", "") == [commands]
+    commands = example("handlers/secure")
+    assert f"```\n{commands}```" in (terminal.folder / "billing" / "README.md").read_text(encoding="utf-8")
     *preparations, start = commands.splitlines()
     for line in preparations:
         terminal.run(line)
@@ -144,7 +143,7 @@ def test_a_new_service_runs_with_the_rights_of_its_readme(terminal: Terminal) ->
 def test_prometheus_logs_in(terminal: Terminal) -> None:
     cluster = terminal.cluster
     terminal.run("mkdir login && cp ottla-data/certs/ca.pem login && echo a-long-password > login/password")
-    for line in blocks("docs/guides/security.md", "Prometheus", "")[-1].splitlines():
+    for line in example("security/prometheus").splitlines():
         terminal.run(line)
     config = (ROOT / "deploy/monitoring" / "prometheus.secure.yml").read_text(encoding="utf-8").replace("15s", "1s")
     for node in cluster.nodes:

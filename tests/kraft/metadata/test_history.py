@@ -1,4 +1,4 @@
-"""An image knows which positions are part of its metadata log (decision 0025)."""
+"""An image knows which positions are part of its metadata log (docs/design/consensus.md#lost-metadata)."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -180,8 +180,9 @@ class ShopHistory(Workers):
             if self.after is not AfterExhaustion.SKIP or each not in given_up:
                 numbers[each.customer].append(each.number)
         assert all(found == sorted(found) for found in numbers.values()), f"not in order: {dict(numbers)}"
-        # An order that fails in two outages is given up if others succeeded in between (decision 0037). The failure of
-        # the mail server can be the first one (seed 1859).
+        # An order that fails in two outages is given up if others succeeded in between
+        # (docs/design/messaging.md#a-bad-record-or-an-outage). The failure of the mail server can be the first one
+        # (seed 1859).
         if self.outages < 2:
             failing = self.wrong | self.shaky if self.outages else self.wrong
             wrong = {database.orders[each - 1] for each in failing}

@@ -1,6 +1,5 @@
 """The handlers of users under simulated faults."""
 
-import re
 from pathlib import Path
 
 import pytest
@@ -13,12 +12,11 @@ from ottla.chaos.scenario_files import load_scenario, parse_scenario
 from ottla.chaos.simulation import SimulationResult, simulate_scenario
 from ottla.chaos.targets.hooks import HookTarget
 from ottla.simulator.loop import simulate
-from tests.support.tracked import ROOT
+from tests.support.examples import examples
 
 pytestmark = pytest.mark.level("ci")
 
-SECTION = (ROOT / "docs/reference/chaos.md").read_text(encoding="utf-8").partition("## Your own handlers")[2]
-SOURCE, SCENARIO = re.findall(r"```(?:python|toml)\n(.*?)```", SECTION, re.DOTALL)[:2]
+SOURCE, SCENARIO = examples("chaos/handlers/")
 
 
 @pytest.fixture(autouse=True)

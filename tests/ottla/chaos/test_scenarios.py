@@ -6,33 +6,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from ottla.chaos.checkers.anomaly import CHECKS
+from docs import scenarios
 from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.hardware import links_of
-from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import count_in_time, plan_faults
 from ottla.chaos.faults.support import check_supported, target_types
 from ottla.chaos.history import decode_history
 from ottla.chaos.run import ChaosRun
-from ottla.chaos.scenario import (
-    AppInput,
-    AppResults,
-    AppWorkload,
-    ChaosScenario,
-    FaultRule,
-    Feature,
-    Guarantees,
-    ShareWorkload,
-    SimulatorOptions,
-    StorageWorkload,
-    TransactionWorkload,
-    Workload,
-)
+from ottla.chaos.scenario import ChaosScenario, FaultRule
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
 from ottla.chaos.targets.hooks import HookTarget
 from ottla.chaos.targets.processes import ProcessTarget
-from tests.support.tracked import ROOT
+from tests.support.examples import example
 
 
 @pytest.mark.parametrize("name", BUILT_IN)
@@ -143,28 +129,12 @@ def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
     assert {a * 10 + b for a, b in links_of("minority", 1, [2, 3, 4, 5]) if a < b} == {13, 14, 15, 23, 24, 25}
 
 
-def test_the_documentation_is_complete_and_its_examples_work() -> None:
-    pages = "docs/reference/chaos.md", "docs/contributing/simulator.md"
-    page = "".join((ROOT / path).read_text(encoding="utf-8") for path in pages)
-    tables = (
-        ChaosScenario,
-        Workload,
-        AppWorkload,
-        AppInput,
-        AppResults,
-        TransactionWorkload,
-        ShareWorkload,
-        FaultRule,
-        Guarantees,
-        StorageWorkload,
-        SimulatorOptions,
-        Feature,
-    )
-    keys = [key for each in tables for key in each.__struct_fields__]
-    assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"([`\[\n]|# ){each}[`\] ]", page)] == []
-    blocks = dict(reversed(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL)))
-    assert all(plan_faults(parse_scenario(text), 0) for text in re.findall(r"```toml\n(.*?)```", page, re.DOTALL))
-    (example,) = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/chaos.md").read_text("utf-8"), re.DOTALL)
-    assert "compose" in target_types(parse_scenario(example))
-    assert plan_faults(parse_scenario(example), 0)
-    assert judge_history(decode_history(blocks["json"].encode().splitlines())).checks["lost-write"] == 1
+def test_every_key_has_a_docstring_for_the_reference() -> None:
+    assert re.findall(r"(?m)^\| (`\w+`) .*\|  \|$", scenarios.page()) == []
+
+
+def test_the_documented_scenario_and_history_work() -> None:
+    scenario = parse_scenario(example("chaos/clusters/scenario"))
+    assert "compose" in target_types(scenario)
+    assert plan_faults(scenario, 0)
+    assert judge_history(decode_history(example("chaos/history").encode().splitlines())).checks["lost-write"] == 1

@@ -29,7 +29,7 @@ from ottla.chaos.scenario import AppResults, FaultRule
 from ottla.chaos.scenario_files import parse_scenario, scenario_text
 from ottla.client.records import ConsumerRecord
 from tests.support.bad_services import BAD_SERVICES, PAYMENTS, PROBE, REQUESTS, history, result, sent
-from tests.support.tracked import ROOT
+from tests.support.examples import examples
 
 LEGAL = {
     "a redelivery": history(result(1, 5, 2), result(2, 5.1)),
@@ -203,9 +203,7 @@ def test_a_rule_with_once_needs_one_of_its_kinds(kinds: tuple[str, ...], once: b
 
 
 def test_the_documented_scenarios_are_valid() -> None:
-    texts = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/chaos-services.md").read_text("utf-8"), re.DOTALL)
-    assert texts
-    for scenario in map(parse_scenario, texts):
+    for scenario in map(parse_scenario, examples("chaos/services/scenario/")):
         assert plan_faults(scenario, 0)
         assert "compose" in target_types(scenario)
 

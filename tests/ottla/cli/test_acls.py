@@ -18,11 +18,9 @@ from ottla.client.security.acl_roles import TOPIC, allowing_acls
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ottla
+from tests.support.examples import example, examples
 
 pytestmark = pytest.mark.level("nightly")
-
-DOCS = Path(__file__).parents[3] / "docs/guides"
-PAGE = "".join((DOCS / name).read_text(encoding="utf-8") for name in ("authorization.md", "quotas.md"))
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +46,8 @@ def kafka(cluster: LocalCluster) -> str:
 
 def test_the_commands_of_the_page_work(ottla: Ottla, cluster: LocalCluster, tmp_path: Path) -> None:
     (tmp_path / "billing.txt").write_text("pencil\n", encoding="utf-8")
-    page = PAGE.replace("billing.txt", str(tmp_path / "billing.txt")).replace("127.0.0.1:19291", cluster.nodes[0].kafka)
+    page = "".join(examples("access/commands/"))
+    page = page.replace("billing.txt", str(tmp_path / "billing.txt")).replace("127.0.0.1:19291", cluster.nodes[0].kafka)
     commands = [shlex.split(line)[1:] for line in page.splitlines() if line.startswith("ottla ")]
     assert len(commands) > 10
     for words in commands:
@@ -58,7 +57,7 @@ def test_the_commands_of_the_page_work(ottla: Ottla, cluster: LocalCluster, tmp_
         assert ottla(f"acls remove --principal User:{principal}").code == 0
     assert ottla("acls list --json").facts == []
     ottla("acls add --allow User:anna --operation write --topic orders")
-    command, _, printed = PAGE.partition("$ ottla ")[2].partition("```")[0].partition("\n")
+    command, _, printed = example("access/explain").removeprefix("$ ottla ").partition("\n")
     assert ottla(command)[:2] == (1, printed)
     assert ottla(printed.splitlines()[-1].strip().removeprefix("ottla ")).code == 0
     assert ottla(command).out.startswith("allowed: an ACL allows it\n  --allow User:anna --operation read")

@@ -1,4 +1,4 @@
-"""`ottla certs`, with the commands of docs/guides/tls.md."""
+"""`ottla certs`, with the commands of docs/operations/security.md."""
 
 import json
 import re
@@ -17,8 +17,7 @@ from ottla.cli.main.program import app
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.node_config import load
 from tests.support.certificates import certificate_in, new_certificates
-
-PAGE = (Path(__file__).parents[3] / "docs/guides/tls.md").read_text(encoding="utf-8")
+from tests.support.examples import example, examples
 
 
 def certs(line: str) -> Result:
@@ -27,11 +26,11 @@ def certs(line: str) -> Result:
 
 def test_the_commands_and_files_of_the_page_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    lines = re.findall(r"^ottla certs ([^#\n]*)", PAGE, re.MULTILINE)
+    lines = re.findall(r"^ottla certs ([^#\n]*)", "".join(examples("security/certificates/")), re.MULTILINE)
     assert {line.split()[0] for line in lines} == {"create", "renew", "show"}
     for line in lines:
         assert certs(line).exit_code == 0, line
-    node, client = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
+    node, client = example("security/node"), example("security/client")
     Path("node.toml").write_text(node, encoding="utf-8")
     assert set(NodeSecurity(load(Path("node.toml"), {}, [])).tls_counters) == {"GRPC", "KAFKA", "HTTP", "PEER"}
     assert ClientConfig(tomllib.loads(client)).credentials().tls is not None

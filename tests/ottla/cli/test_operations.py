@@ -1,8 +1,7 @@
-"""Runs every `ottla` command of the guides on compose and operations verbatim, in the order of a cluster's life."""
+"""Runs every `ottla` command of the runbook and its neighbouring pages verbatim, in the order of a cluster's life."""
 
 import asyncio
 import random
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +12,8 @@ from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ottla
-from tests.support.operations_guide import TEXT, Operator, documented
+from tests.support.examples import example
+from tests.support.operations_guide import Operator, documented
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
@@ -100,6 +100,7 @@ def _moving_and_settings(run: Operator, cluster: LocalCluster) -> None:
     run("topics delete prices")
     run("groups reset-offsets billing --topic orders --to-earliest --execute")
     assert "billing" in run("groups describe GROUP", GROUP="billing")
+    assert "billing" in run("groups describe --all-groups")
     run("topics alter __consumer_offsets --config segment.bytes=1048576 --config delete.retention.ms=600000")
     run("topics configs orders --set retention.ms=3600000")
     assert "log.retention.ms" in run("cluster configs")
@@ -122,9 +123,7 @@ def _retention(run: Operator) -> None:
 
 def _a_slow_move(run: Operator, cluster: LocalCluster, tmp_path: Path) -> None:
     moves = tmp_path / "moves.json"
-    example = re.search(r'^`({"version".*})`:$', TEXT, re.MULTILINE)
-    assert example is not None
-    moves.write_text(example[1], encoding="utf-8")
+    moves.write_text(example("runbook/moves"), encoding="utf-8")
     here = {"127.0.0.1:19291": cluster.nodes[0].kafka, "moves.json": str(moves)}
     tool = "kafka-reassign-partitions --bootstrap-server 127.0.0.1:19291 --reassignment-json-file moves.json"
     run(f"{tool} --execute --throttle 50000000", **here)

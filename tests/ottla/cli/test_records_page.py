@@ -1,4 +1,4 @@
-"""The commands of docs/guides/records.md work, and so do their blocking counterparts in the SDK."""
+"""The commands of docs/start/records.md work, and so do their blocking counterparts in the SDK."""
 
 import json
 import os
@@ -12,12 +12,10 @@ import pytest
 
 import ottla
 from ottla import sync
+from tests.support.examples import example, examples
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("ci")
-
-PAGE = (ROOT / "docs/guides/records.md").read_text("utf-8")
 
 
 @pytest.fixture
@@ -41,7 +39,7 @@ def records_of(bootstrap, topic):
 
 
 def test_the_page(ottla_cluster, shell):
-    script = "".join(re.findall(r"```sh\n(.*?)```", PAGE.partition("## Protobuf")[0], re.DOTALL))
+    script = "".join(examples("records/files/"))
     # Other tests use the topic `orders` of the same cluster.
     output = shell(script.replace("orders", "fruit"))
     assert "copied 3 records to 6 partitions of fruit-2" in output
@@ -49,7 +47,7 @@ def test_the_page(ottla_cluster, shell):
     assert [record[1:3] for record in orders] == [(b"anna", b"apple"), (b"anna", None), (b"bert", b"pear")]
     assert records_of(ottla_cluster.grpc, "restored") == records_of(ottla_cluster.grpc, "fruit-2") == orders
 
-    topic, typed = ottla_cluster.topic(), re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)[0]
+    topic, typed = ottla_cluster.topic(), example("records/lines")
     typed = re.sub(r"\d{13}", "1", typed)
     Path("typed").write_text(typed, "utf-16", newline="\r\n")
     Path("bad").write_text(typed + '\n{"valeu":1}\n', "utf-8")
@@ -97,8 +95,7 @@ def test_a_blocking_table_can_be_watched(ottla_cluster):
 
 
 def test_the_section_on_protobuf(ottla_cluster, shell):
-    section = PAGE.partition("## Protobuf")[2]
-    Path("shop.proto").write_text(re.findall(r"```proto\n(.*?)```", section, re.DOTALL)[0], "utf-8")
-    output = shell("".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)))
+    Path("shop.proto").write_text(example("records/proto"), "utf-8")
+    output = shell("".join(examples("records/protobuf/")))
     assert '{"customer":"anna","total_cents":250}\n' in output
     assert [record[2] for record in records_of(ottla_cluster.grpc, "shop-orders")] == [b"\x0a\x04anna\x10\xfa\x01"]

@@ -1,4 +1,4 @@
-"""Follows docs/guides/topic-files.md on a real, secure cluster."""
+"""Follows the part of docs/operations/topics.md about topic files, on a real, secure cluster."""
 
 import json
 import random
@@ -13,11 +13,9 @@ from typer.testing import CliRunner
 from ottla.cli.main.program import app
 from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ran
-from tests.support.security_page import blocks
+from tests.support.examples import example
 
 pytestmark = pytest.mark.level("nightly")
-
-PAGE = "docs/guides/topic-files.md"
 
 
 def ottla(line: str, stdin: str = "") -> Ran:
@@ -25,12 +23,11 @@ def ottla(line: str, stdin: str = "") -> Ran:
     return Ran(done.exit_code, done.stdout, done.stderr)
 
 
-def follow(heading: str, language: str) -> int:
-    """Run the command of a section, compare its output if the page shows one, and return its exit code."""
-    (block,) = blocks(PAGE, heading, language)
-    command, _, output = block.removeprefix("$ ").partition("\n")
+def follow(name: str) -> int:
+    """Run the command of an example, compare its output if the page shows one, and return its exit code."""
+    command, _, output = example(f"topics/{name}").removeprefix("$ ").partition("\n")
     done = ottla(command)
-    assert language == "sh" or done.out == output, done
+    assert not output or done.out == output, done
     return done.code
 
 
@@ -48,9 +45,9 @@ def base_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
 
 def test_the_commands_of_the_page_work(base_port: int) -> None:
     file = Path("topics.toml")
-    (text,) = blocks(PAGE, "Write the file", "toml")
+    text = example("topics/file")
     file.write_text(text, encoding="utf-8")
-    assert follow("Apply it", "console") == 0
+    assert follow("apply") == 0
     assert ottla("apply topics.toml --dry-run")[:2] == (0, "the cluster matches topics.toml\n")
 
     file.write_text(text := text.replace("2592000000", "86400000"), encoding="utf-8")
@@ -58,14 +55,12 @@ def test_the_commands_of_the_page_work(base_port: int) -> None:
         refused = ottla("apply topics.toml", answer)
         assert (refused.code, "confirm with --yes" in refused.err) == (1, True)
     assert "to make these changes" in ottla("apply topics.toml --create-only").out
-    assert follow("Change a topic", "console") == 3
-    assert follow("Change a topic", "sh") == 0
+    assert follow("dry-run") == 3
+    assert follow("confirm") == 0
 
     # An ACL for a new topic needs no confirmation, but the first one of `orders` does.
-    file.write_text(
-        text + blocks(PAGE, "Add ACLs and quotas", "toml")[0] + '[[topics]]\nname = "new"', encoding="utf-8"
-    )
-    assert follow("In a local cluster, and in tests", "sh") == 0
+    file.write_text(text + example("topics/rights") + '[[topics]]\nname = "new"', encoding="utf-8")
+    assert follow("local") == 0
     assert ottla("topics describe new").code == 0
     applied = ottla("apply topics.toml --json", "y\n").out
     assert {change["acl"]["operation"] for change in json.loads(applied[applied.index("{") :])["applied"]} == {
@@ -73,7 +68,7 @@ def test_the_commands_of_the_page_work(base_port: int) -> None:
         "describe",
     }
 
-    assert follow("Write the file", "sh") == 0
+    assert follow("export") == 0
     assert ottla("apply exported.toml --dry-run").code == 0
     kafka = f"--bootstrap-server 127.0.0.1:{base_port + 201} --command-config ottla-data/clients/admin.properties"
     assert ottla(f"export {kafka}").out == Path("exported.toml").read_text(encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides/operations/transactions.md."""
+"""Runs the commands of docs/kafka/transactions.md."""
 
 import random
 from collections.abc import Iterator
@@ -14,7 +14,8 @@ from ottla.local.ports import free_base_port
 from ottla.records.record import BatchBuilder
 from ottla.sync import Producer
 from tests.ottla.cli.conftest import Ottla
-from tests.support.operations_guide import DOCS, Operator, documented
+from tests.support.examples import examples
+from tests.support.operations_guide import Operator, documented
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -80,4 +81,6 @@ def test_every_command_does_what_the_page_says(ottla: Ottla, cluster: LocalClust
     assert ottla("transactions find-hanging --json").facts[0]["start_offset"] == 42
     run("transactions abort --topic orders --partition 0 --start-offset 42", "--yes")
     assert ottla("groups describe billing --json").facts[0]["lag"] == 0
-    assert set(documented((DOCS / "operations" / "transactions.md").read_text(encoding="utf-8"))) <= set(run.done)
+    commands = documented(f"```\n{''.join(examples('transactions/commands/'))}```\n")
+    assert len(commands) == 6
+    assert set(commands) <= set(run.done)

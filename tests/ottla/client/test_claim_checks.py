@@ -26,8 +26,8 @@ from ottla.records.record import Record
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin, dead_letter_headers
 from ottla.retries.core.retry_topics import RetryTopicStep
 from ottla.testing import Cluster
+from tests.support.examples import examples
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT
 
 LIMIT = 2000
 LARGE = bytes(range(256)) * 20
@@ -193,8 +193,7 @@ def test_the_page(
         assert result.exit_code == 0, result.output
         return re.sub(r"/[0-9a-f]{32}", "/", result.stdout)
 
-    page = (ROOT / "docs/guides/large-values.md").read_text("utf-8")
-    create, program, expire, consume, printed = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
+    create, program, expire, consume, printed = examples("python/large/")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("OTTLA_BOOTSTRAP", ottla_cluster.grpc)
     run(create)

@@ -1,10 +1,9 @@
-"""The project of docs/guides/handlers/django.md passes its tests, and those in `project_tests.py`.
+"""The project of docs/python/integrations.md passes its tests, and those in `project_tests.py`.
 
 Django's settings are global, so the project runs in a process of its own.
 """
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -14,8 +13,8 @@ import pytest
 from sqlalchemy import make_url
 
 from tests.ottla.database.conftest import postgres, url
+from tests.support.examples import examples
 from tests.support.timeouts import LIMIT_S
-from tests.support.tracked import ROOT
 
 __all__ = ["postgres", "url"]
 
@@ -52,8 +51,7 @@ def project(tmp_path: Path, url: str) -> Path:
         "ROOT_URLCONF": "shop.urls",
         "SECRET_KEY": "test",
     }
-    page = (ROOT / "docs/guides/handlers/django.md").read_text(encoding="utf-8")
-    files = FILES | dict(re.findall(r"```python\n# (\S+)\n(.*?)```", page, re.DOTALL))
+    files = FILES | dict(block.removeprefix("# ").split("\n", 1) for block in examples("django/"))
     files["shop/settings.py"] = "\n".join(f"{name} = {value!r}" for name, value in settings.items())
     (tmp_path / "shop").mkdir()
     for name, text in files.items():

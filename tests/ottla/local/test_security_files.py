@@ -62,7 +62,7 @@ def test_the_data_of_a_secure_cluster_is_private_in_a_public_folder(tmp_path: Pa
         "docker-compose.yml",
         "deploy/compose/monitoring.yml",
         "ottla/cli/handlers/template/compose.yaml",
-        "docs/guides/compose.md",
+        "docs/operations/compose.md",
     ],
 )
 def test_insecure_containers_publish_their_ports_only_on_loopback(name: str) -> None:

@@ -1,25 +1,30 @@
-"""The pages on testing an app do what they say: every block is a test file, or a script."""
+"""The page on testing an app does what it says, and so do the tests and scripts of examples/python."""
 
 import re
 
 import pytest
 
+from tests.support.examples import examples
 from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
-PAGES = [ROOT / "docs/guides/testing-your-app.md", ROOT / "docs/reference/testing.md"]
-BLOCKS = [block for page in PAGES for block in re.findall(r"```python\n(.*?)```", page.read_text("utf-8"), re.DOTALL)]
+FILES = {path.stem: path.read_text("utf-8") for path in sorted(ROOT.glob("examples/python/*.py"))}
+TESTS = {name: text for name, text in FILES.items() if name.startswith("test_")}
+# The first programs need a cluster, which tests/integration/test_first_programs.py gives them.
+SCRIPTS = [name for name in FILES if not name.startswith(("test_", "first_program"))]
 
 
-def test_every_block_of_the_page_runs(pytester: pytest.Pytester) -> None:
+def test_the_tests_of_the_page_and_the_examples_pass(pytester: pytest.Pytester) -> None:
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function\n")
-    tests = {f"test_{number}": block for number, block in enumerate(BLOCKS) if re.search(r"def test_|TestCase", block)}
-    scripts = [block for block in BLOCKS if block not in tests.values()]
-    assert len(tests) >= 8
-    assert scripts
+    tests = TESTS | {f"test_page_{number}": block for number, block in enumerate(examples("testing/page/"))}
+    count = len(re.findall(r"def test_", "".join(tests.values())))
+    assert count >= 16
     pytester.makepyfile(**tests)
-    pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=len(tests))
-    for script in scripts:
-        done = pytester.runpython(pytester.makepyfile(script=script))
-        assert done.ret == 0, done.stderr.str()
+    pytester.runpytest_subprocess("-p", "no:cacheprovider").assert_outcomes(passed=count)
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_a_script_runs(pytester: pytest.Pytester, name: str) -> None:
+    done = pytester.runpython(pytester.makepyfile(script=FILES[name]))
+    assert done.ret == 0, done.stderr.str()

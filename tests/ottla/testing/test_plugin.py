@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.security_page import blocks
+from tests.support.examples import example
 
 PASSING = """
 import asyncio, aiokafka, confluent_kafka, ottla, pytest
@@ -309,9 +309,8 @@ def test_unittest_has_a_case_of_its_own(pytester: pytest.Pytester) -> None:
 
 @pytest.mark.level("nightly")
 def test_every_cluster_gets_the_topics_of_the_file(pytester: pytest.Pytester) -> None:
-    page = "docs/guides/topic-files.md"
-    pytester.makeini(blocks(page, "In a local cluster, and in tests", "ini")[0])
-    tables = blocks(page, "Write the file", "toml") + blocks(page, "Add ACLs and quotas", "toml")
+    pytester.makeini(example("topics/pytest"))
+    tables = example("topics/file"), example("topics/rights")
     pytester.makefile(".toml", topics="\n".join(tables))
     pytester.makepyfile(
         """

@@ -1,4 +1,4 @@
-"""Only explicit deletion removes records: they outlive lost metadata (decision 0025)."""
+"""Only explicit deletion removes records: they outlive lost metadata (docs/design/consensus.md#lost-metadata)."""
 
 import asyncio
 import copy

@@ -1,4 +1,4 @@
-"""A replica sets aside the records that it truncates, if they may have been acknowledged (decision 0025)."""
+"""A replica sets aside the records that it truncates, if they may have been acknowledged (docs/design/consensus.md)."""
 
 import asyncio
 import copy
