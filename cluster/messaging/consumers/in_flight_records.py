@@ -20,6 +20,7 @@ from ottla.cluster.messaging.consumers.leases import Leases, parse_lease
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, STREAM_ENDED, TOO_LARGE
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.record_memory import PARTITION_BYTES, GroupConsumer, RecordMemory
+from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
@@ -345,10 +346,7 @@ class InFlightRecords:
                 task.cancel()
         if self.deliveries and max_wait_s > 0:
             self._empty.clear()
-            try:
-                async with asyncio.timeout(max_wait_s):
-                    await self._empty.wait()
-            except TimeoutError:
+            if not await wait_for_event(self._empty, max_wait_s):
                 log.info(
                     "unacknowledged records go to other consumers",
                     partition=str(self.dispatcher.source),

@@ -12,7 +12,7 @@ from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, TOO_LARGE, 
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.cluster.messaging.log_access.lost_records import REPORT_AFTER_S
 from ottla.cluster.security.caller import Caller
-from ottla.common.concurrency import wait_for_futures
+from ottla.common.concurrency import wait_for_event, wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 
 IDLE_S = 30.0
@@ -271,10 +271,7 @@ class PulledGroup:
                 # Only once: each call sets `changed`, and this loop would never wait again.
                 consumer.leave(0)
             next_s = min(self.leases.next_deadline_s or idle_at_s, idle_at_s)
-            try:
-                async with asyncio.timeout(max(next_s - now_s, 1.0 if next_s == idle_at_s else 0.0)):
-                    await consumer.changed.wait()
-            except TimeoutError:
+            if not await wait_for_event(consumer.changed, max(next_s - now_s, 1.0 if next_s == idle_at_s else 0.0)):
                 continue
         self._resolve_acks()
 

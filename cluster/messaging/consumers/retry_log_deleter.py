@@ -18,7 +18,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from uuid import UUID
 
 from msgspec.structs import replace
@@ -34,6 +34,7 @@ from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.retry_log_contents import KeepReason, PartitionContents, usual_reason
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
+from ottla.common.backoff import Backoff
 from ottla.common.concurrency import wait_for_futures
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -66,11 +67,10 @@ class _KnownLog:
     saw_group_end: bool = False
     reason: KeepReason = KeepReason.NOT_CHECKED
     due_s: float = 0.0
-    pause_s: float = SEARCH_S / 2
+    backoff: Backoff = field(default_factory=lambda: Backoff(SEARCH_S / 2, MAX_PAUSE_S))
 
     def postpone(self, reason: KeepReason) -> None:
-        self.reason, self.due_s = reason, asyncio.get_running_loop().time() + self.pause_s
-        self.pause_s = min(2 * self.pause_s, MAX_PAUSE_S)
+        self.reason, self.due_s = reason, asyncio.get_running_loop().time() + self.backoff.next_s()
 
     @property
     def is_due(self) -> bool:

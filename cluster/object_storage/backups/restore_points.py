@@ -20,6 +20,7 @@ from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import NAMED_MAX, BackupError, StoragePeers
 from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
+from ottla.common.backoff import Backoff
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import store_url
@@ -87,16 +88,17 @@ class RestorePoints:
             tasks.create_task(self._collect_garbage())
             tasks.create_task(self._list_when_due())
             tasks.create_task(self._await_nodes_without_store())
-            pause_s = CHECK_S
+            backoff = Backoff(CHECK_S, RETRY_S_MAX)
             while True:
-                await asyncio.sleep(pause_s)
+                await asyncio.sleep(backoff.next_s())
                 if self._is_due():
                     with suppress(OttlaError):
                         await self.create()
                 elif not self._node.controller.active:
                     self._failures.clear()
                     self._without_store = {}
-                pause_s = min(2 * pause_s, RETRY_S_MAX) if _FAILED in self._failures else CHECK_S
+                if _FAILED not in self._failures:
+                    backoff.reset()
 
     def _is_due(self) -> bool:
         node, image = self._node, self._node.metadata.image
