@@ -1,6 +1,5 @@
 """`ottla topics elect`: preferred and unclean leader elections."""
 
-import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -81,10 +80,7 @@ async def _elect(
 def _confirm(partitions: Sequence[tuple[str, int]]) -> None:
     names = ", ".join(f"{topic}-{number}" for topic, number in partitions)
     echo(f"Unclean election in {names}: records that only the dead replicas hold are permanently lost.", err=True)
-    if not sys.stdin.isatty():
-        exits.fail("an unclean election needs confirmation, and standard input is not a terminal; use --yes")
-    if not typer.confirm("Continue?", err=True):
-        exits.fail("nothing was changed")
+    exits.fail_unless_confirmed("an unclean election")
 
 
 def _row(election: Any) -> dict[str, Any]:

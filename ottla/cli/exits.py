@@ -79,3 +79,11 @@ def fail(message: str) -> NoReturn:
     """Print one line on standard error, and exit with code 1."""
     echo(f"ottla: {message}", err=True)
     raise typer.Exit(1)
+
+
+def fail_unless_confirmed(subject: str = "this") -> None:
+    """Ask whether to continue. End the command unless the user agrees, also if there is no terminal to ask in."""
+    if not sys.stdin.isatty():
+        fail(f"{subject} needs confirmation, and standard input is not a terminal; use --yes")
+    if not typer.confirm("Continue?", err=True):
+        fail("nothing was changed")

@@ -1,7 +1,6 @@
 """`ottla dead-letters`: shows, edits, redrives and discards dead letters."""
 
 import asyncio
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -248,10 +247,7 @@ def _confirm(verdict: DeadLetterVerdict, group: str, entries: "Sequence[DeadLett
     topics = ", ".join(sorted({entry.origin.topic for entry in entries}))
     what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
     echo(f"{counted(len(entries), 'dead letter')} of group {group}, from {topics}, {what}.", err=True)
-    if not sys.stdin.isatty():
-        exits.fail("this needs confirmation, and standard input is not a terminal; use --yes")
-    if not typer.confirm("Continue?", err=True):
-        exits.fail("nothing was changed")
+    exits.fail_unless_confirmed()
 
 
 async def _redrive_periodically(group: str, bootstrap: str, filters: Mapping[str, Any], every_s: float) -> None:

@@ -1,6 +1,5 @@
 """`ottla retries`: shows the records that wait for a retry, retries them now, or gives them up."""
 
-import sys
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any
@@ -180,7 +179,4 @@ async def _find(
 
 def _confirm(group: str, count: int) -> None:
     echo(f"{counted(count, 'record')} of group {group} will be moved to the dead letters.", err=True)
-    if not sys.stdin.isatty():
-        exits.fail("this needs confirmation, and standard input is not a terminal; use --yes")
-    if not typer.confirm("Continue?", err=True):
-        exits.fail("nothing was changed")
+    exits.fail_unless_confirmed()
