@@ -162,7 +162,7 @@ def test_a_fetch_with_a_senseless_number_is_refused(play: Play, name: str) -> No
     async def story(admin: Any, log: Any) -> None:
         wrong = [pb.FetchPartition(topic="any", max_bytes=-1)] if name == "partitions" else -1
         with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await log.Fetch(pb.FetchRequest(**{name: wrong}))  # type: ignore[arg-type]
+            await log.Fetch(pb.FetchRequest(**{name: wrong}))
         assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
     play(story)
@@ -328,7 +328,7 @@ def test_a_client_that_ends_its_side_still_gets_what_it_gave_credit_for(play: Pl
 @pytest.mark.parametrize("kind", [admin_pb2.RESOURCE_TYPE_UNSPECIFIED, 77])
 def test_a_resource_without_type_is_no_broker(play: Play, kind: int) -> None:
     async def story(admin: Any, log: Any) -> None:
-        resource = admin_pb2.ConfigResource(type=kind, name="")  # type: ignore[arg-type]
+        resource = admin_pb2.ConfigResource(type=kind, name="")
         change = admin_pb2.ConfigChange(resource=resource, set={"num.partitions": "3"})
         with pytest.raises(grpc.aio.AioRpcError, match="RESOURCE_TYPE_BROKER"):
             await admin.AlterConfigs(admin_pb2.AlterConfigsRequest(changes=[change]))
@@ -382,7 +382,7 @@ def test_groups_with_settings_are_listed_and_no_unknown_type(play: Play) -> None
         question = admin_pb2.DescribeConfigsRequest(resources=[group])
         described = (await admin.DescribeConfigs(question)).resources[0].entries
         assert {each.name: each.value for each in described if each.source == admin_pb2.CONFIG_SOURCE_GROUP} == session
-        unknown = admin_pb2.ListConfigResourcesRequest(types=[0])  # type: ignore[list-item]
+        unknown = admin_pb2.ListConfigResourcesRequest(types=[0])
         with pytest.raises(grpc.aio.AioRpcError, match="RESOURCE_TYPE_GROUP"):
             await admin.ListConfigResources(unknown)
 
@@ -392,11 +392,11 @@ def test_groups_with_settings_are_listed_and_no_unknown_type(play: Play) -> None
 def test_numbers_of_a_later_release_are_rejected_with_a_message(play: Play) -> None:
     async def story(admin: Any, log: Any) -> None:
         await _topic(admin, log, "later")
-        query = pb.OffsetQuery(topic="later", partition=0, spec=9)  # type: ignore[arg-type]
+        query = pb.OffsetQuery(topic="later", partition=0, spec=9)
         found = (await log.ListOffsets(pb.ListOffsetsRequest(queries=[query]))).offsets[0]
         assert found.error.code == common_pb2.ERROR_CODE_INVALID_REQUEST
         request = _produce("later", b"x")
-        request.acks = 9  # type: ignore[assignment]
+        request.acks = 9
         answer = (await log.Produce(request)).partitions[0]
         assert answer.error.code == common_pb2.ERROR_CODE_INVALID_REQUIRED_ACKS
         assert "all, leader or none" in answer.error.message

@@ -51,7 +51,6 @@ def test_clients_that_die_while_they_wait_for_replicas(own_cluster: LocalCluster
         for _ in range(2)
     ]
     for client in clients:
-        assert client.stdout is not None
         assert client.stdout.readline() == b"ready\n"
     data = own_cluster.folder / f"node{leads}" / f"{TOPIC}-0"
     _grown(data)

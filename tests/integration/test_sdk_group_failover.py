@@ -157,7 +157,6 @@ async def test_a_member_that_dies_after_a_failover_is_replaced_long_before_its_s
             await victim.subscribe([topic])
             while len(victim.assignment) != 1 or len(member.partitions) != 1:
                 await victim.poll(0.1)
-            assert victim._group is not None
             link = victim._group.membership._link
             before = link._watch
             await asyncio.to_thread(cluster.kill, await admin.coordinator(group))

@@ -181,7 +181,6 @@ async def test_both_listeners_share_committed_offsets(cluster: LocalCluster) -> 
         records = await ours.poll(LIMIT_S)
         assert records[0].offset == 7
         found_now = (await ours.committed([where]))[where]
-        assert found_now is not None
         assert found_now.offset == 7
         assert found_now.commit_timestamp_ms > 0
 
@@ -280,7 +279,6 @@ async def test_pause_seek_lag_and_the_loop_count_what_was_dealt_with(cluster: Lo
         await fail()
     async with Consumer(cluster.bootstrap, group_id=group) as consumer:
         found = (await consumer.committed([where]))[where]
-        assert found is not None
         assert found.offset == 6, "what the program failed at is not committed"
 
 
@@ -338,7 +336,6 @@ def test_the_blocking_consumer_joins_groups(cluster: LocalCluster) -> None:
         assert offsets == [3, 4, 5, 6]
         consumer.commit()
         committed = consumer.committed([where])[where]
-        assert committed is not None
         assert committed.offset == 7
         assert consumer.lag(where) == 3
         assert json.dumps(consumer.subscription) == '["blocking"]'

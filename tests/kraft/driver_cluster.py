@@ -83,7 +83,7 @@ class Cluster:
         for process in self.processes:
             if process.task is not None:
                 process.task.cancel()
-        await self._tasks.__aexit__(*failure)  # type: ignore[arg-type]
+        await self._tasks.__aexit__(*failure)
 
     async def start(self, node_id: int) -> None:
         """Start a node with the contents of its disk."""

@@ -56,7 +56,6 @@ async def test_of_two_concurrent_requests_for_a_topic_one_succeeds() -> None:
         refusals.append(answer.reply.topics[0].refusal)
     made, refused = sorted(refusals, key=lambda refusal: refusal is not None)
     assert made is None
-    assert refused is not None
     assert refused.code == ErrorCode.TOPIC_ALREADY_EXISTS
     await cluster.stop()
 

@@ -374,7 +374,6 @@ async def test_r11_concurrent_appends_and_snapshots_keep_every_index_once(seed: 
     found = (await RaftStore.open(disk, segment_bytes=400)).restored()
     indexes = [entry.index for entry in found.entries]
     assert indexes == list(range(indexes[0], last + 1))
-    assert found.snapshot is not None
     assert indexes[0] <= found.snapshot.index + 1
 
 

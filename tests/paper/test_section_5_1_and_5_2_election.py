@@ -77,7 +77,6 @@ def test_a_follower_without_a_leader_begins_an_election() -> None:
     assert {message.target for message in requests} == {2, 3}
     assert bench.node.term == 2
     state = bench.persists[-1].hard_state
-    assert state is not None
     assert (state.term, state.vote) == (2, 1)
 
 

@@ -176,7 +176,6 @@ def test_changing_an_address_does_not_affect_votes() -> None:
     bench = _leading(1)
     _change(bench, MembershipChange(ChangeKind.UPDATE, 1, "elsewhere:2"))
     member = bench.node.membership.find(1)
-    assert member is not None
     assert (member.address, member.voter) == ("elsewhere:2", True)
 
 

@@ -223,7 +223,6 @@ def test_a_closed_output_is_no_failure(windows: Python, ottla_cluster: Cluster) 
     topic = ottla_cluster.topic()
     ottla_cluster.send(topic, ["record"])
     with windows.start("-m", "ottla", "consume", topic, "--from-beginning", "--bootstrap", ottla_cluster.grpc) as run:
-        assert run.stdout is not None
         run.stdout.close()
         assert run.wait(LIMIT_S) == 0
 

@@ -57,7 +57,7 @@ async def _churn(cluster: SimCluster, rng: random.Random, stop: asyncio.Event) -
         await _ask(cluster, rng, DeleteTopics(names=(TOPIC,)), lambda broker, old=old: _id(broker) not in old)
 
 
-async def _ask(cluster: SimCluster, rng: random.Random, request: ControllerRequest, done) -> None:  # type: ignore[no-untyped-def]
+async def _ask(cluster: SimCluster, rng: random.Random, request: ControllerRequest, done) -> None:
     while True:
         brokers = cluster.brokers()
         if brokers:

@@ -256,7 +256,6 @@ async def test_a_new_controller_knows_the_slow_node() -> None:
         cluster.slow_disk(victim, 0.3)
         await cluster.seconds_until_fast(10)
         before, old = cluster.partition(), cluster.node(cluster.roles()[0]).broker
-        assert old is not None
         await old.quorum_port.hand_over()
         assert controller_id(cluster) not in (victim, old.node_id)
         await asyncio.sleep(15.0)

@@ -230,7 +230,6 @@ async def test_a_node_that_was_away_for_long_comes_back_through_a_snapshot() -> 
     rng = cluster.stream("admin")
     await create_topic(cluster, rng, 2, min_isr=2)
     away = cluster.node(3)
-    assert away.broker is not None
     knew = away.broker.driver.status().last_index
     await away.cut_power()
     for number in range(CHANGES):
@@ -245,6 +244,5 @@ async def test_a_node_that_was_away_for_long_comes_back_through_a_snapshot() -> 
         )
 
     await until(equal, 30.0, "all changes on all nodes, all replicas in sync")
-    assert away.broker is not None
     assert away.broker.driver.status().first_index > knew + 1
     await cluster.stop()

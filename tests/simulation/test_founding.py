@@ -362,7 +362,6 @@ def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_l
         await until(cluster.is_whole, 20, "three voters again")
         assert _clusters(cluster) == founded
         found = _broker(survivor).image.partition(TOPIC, 0)
-        assert found is not None
         assert found.leader_epoch >= epochs.leader_epoch + LEADER_EPOCHS
         await load.check()
         await equal_logs(cluster, 1)

@@ -123,7 +123,6 @@ async def test_a_follower_with_a_full_disk_holds_nobody_up_and_comes_back(seed: 
     leads = leader_id(cluster)
     assert leads is not None
     broker = cluster.node(leads).broker
-    assert broker is not None
     (partition,) = broker.replicas.led()
     followers = [node for node in cluster.nodes if node.node_id != leads]
     fill(followers[0])
@@ -155,7 +154,6 @@ async def test_a_deletion_on_the_leader_frees_a_followers_full_disk() -> None:
     leads = leader_id(cluster)
     assert leads is not None
     broker = cluster.node(leads).broker
-    assert broker is not None
     (partition,) = broker.replicas.led()
     await produce(broker, ACKS_ALL, 1.0, bytes(100_000))
     full = next(node for node in cluster.nodes if node.node_id != leads)
@@ -201,12 +199,11 @@ async def test_deleting_works_on_disks_that_another_program_keeps_full(deletion:
 async def test_the_health_page_warns_of_a_full_disk(page_type: type[ReadyPage | ReadyStatePage]) -> None:
     cluster = await start(1)
     node = cluster.node(2)
-    assert node.broker is not None
     readiness = node.broker.readiness
     readiness.opened()
 
     async def status_and_warning() -> tuple[int, bool]:
-        response = await page_type(readiness).get(None)  # type: ignore[arg-type]
+        response = await page_type(readiness).get(None)
         return response.status, b'"warning":"the disk is full' in b"".join(response.body)
 
     assert await status_and_warning() == (200, False)

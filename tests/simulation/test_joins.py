@@ -95,7 +95,7 @@ async def test_a_broker_that_had_to_register_again_joins(seed: int, monkeypatch:
     submit = QuorumController.submit
 
     async def late(self: QuorumController, request: object) -> ControllerAnswer:
-        answer = await submit(self, request)  # type: ignore[arg-type]
+        answer = await submit(self, request)
         if isinstance(request, RegisterBrokerRequest):
             await asyncio.sleep(BEHIND_S)
         return answer

@@ -42,7 +42,7 @@ class MixedCluster(SimCluster):
     def _choose_release(self, broker: Broker) -> None:
         level = NEW if broker.node_id in self.upgraded else OLD
         registration = msgspec.structs.replace(broker.incarnation.registration(), max_metadata_level=level)
-        broker.incarnation.registration = lambda: registration  # type: ignore[method-assign]
+        broker.incarnation.registration = lambda: registration
 
     async def roll(self, node_ids: list[int], *, upgrades: bool) -> None:
         """Restart nodes with a release, and publish a delayed record after each."""
@@ -92,7 +92,6 @@ def test_new_formats_appear_only_after_the_level_is_raised(seed: int, monkeypatc
 
         await cluster.node(1).leave()
         stored = checkpoint.read(cluster.node(1).disk, "t-0/log.checkpoint")
-        assert stored is not None
         assert stored[0] == 2
         for kind in BY_LEVEL:
             kind.levels = (1,)

@@ -49,7 +49,6 @@ async def test_an_empty_node_joins_only_after_a_wrong_id_is_corrected(node_id: i
     await node.lose_folder()
     await start_with(cluster, node_id, ANOTHER_ID)
     await asyncio.sleep(QUIET_S)
-    assert node.broker is not None
     assert node.broker.driver.node.last_index == 0
     assert f"those that answer belong to {cluster_id}" in node.broker.readiness.reason
     await node.kill()

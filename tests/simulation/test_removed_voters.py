@@ -124,7 +124,6 @@ async def test_a_voter_that_only_lost_touch_keeps_the_address_that_the_others_kn
     other = leader.node_id % 3 + 1
     before = leader.driver.node.membership
     asked = cluster.node(other).broker
-    assert asked is not None
     join = JoinQuorum(other, "localhost:9190", directory_id=asked.joiner.introduction().directory_id)
     await asked.quorum.join({leader.node_id: cluster.address(leader.node_id)}, join)
     assert leader.driver.node.membership == before

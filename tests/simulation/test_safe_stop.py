@@ -153,7 +153,6 @@ def test_a_start_is_complete_when_the_node_is_in_sync_and_stays_so() -> None:
         cluster.node(follower).start()
         await until(lambda: cluster.node(follower).serves, LIMIT_S, "the follower to serve")
         broker = cluster.node(follower).broker
-        assert broker is not None
         broker.readiness.opened()
         await asyncio.sleep(5)
         assert broker.readiness.reason == ""

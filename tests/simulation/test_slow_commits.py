@@ -103,7 +103,6 @@ async def test_a_restarted_node_rejoins_the_isr() -> None:
 async def test_a_replica_is_replaced_after_its_slow_removal_from_the_isr() -> None:
     async with slow_cluster(2.5) as cluster:
         broker = cluster.node(3).broker
-        assert broker is not None
         broker.replicas.on_copy_needed.run(cluster.replica_on(3).identity, "it is damaged", True)
         await until(lambda: broker.replicas.replaced_logs.logs, LIMIT_S, "the replacement")
 

@@ -96,7 +96,7 @@ async def send_with_fates(
         results = append_records(caller, requests, acks) if is_appended else []
         return results if error is None or (results and results[0].error) else [Produced(TOPIC, 0, error)]
 
-    broker.produce.append_records = append_with_fate  # type: ignore[method-assign,assignment]
+    broker.produce.append_records = append_with_fate
     async with Producer(cluster.address(1), batch_size=1, delivery_timeout_s=delivery_timeout_s) as producer:
         deliveries = []
         for number in range(count):

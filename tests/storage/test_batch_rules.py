@@ -35,7 +35,7 @@ MAX_AT = 35
 
 
 def log_with(**config: object) -> PartitionLog:
-    return PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig(**config))  # type: ignore[arg-type]
+    return PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig(**config))
 
 
 @pytest.mark.parametrize("shape", INVALID_HEADERS)
@@ -113,7 +113,6 @@ def test_the_leader_corrects_the_maximum_timestamp(wrong: bytes) -> None:
     assert parse_header(stored).max_timestamp == NOW_MS + 1
     assert [record.timestamp_ms for record in decode_batch(stored)] == [NOW_MS, NOW_MS + 1]
     found = run(log.offset_for_timestamp(NOW_MS + 1, end_offset=2))
-    assert found is not None
     assert found.offset == 1
 
 
@@ -182,7 +181,6 @@ def test_a_batch_of_a_million_records_does_not_block_the_event_loop(monkeypatch:
             await asyncio.sleep(0)
             turns += 1
         found = looking.result()
-        assert found is not None
         return found.offset, turns
 
     offset, turns = run(looked_for())

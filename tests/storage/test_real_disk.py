@@ -225,7 +225,7 @@ def test_many_files_are_synced_with_one_call(tmp_path: Path, syncfs: bool, monke
 
         def call(what: object, name: str = name, real: object = real) -> None:
             calls.append(name)
-            real(what)  # type: ignore[operator]
+            real(what)
 
         monkeypatch.setattr(real_syncs, name, call)
     disk = RealDisk(tmp_path)

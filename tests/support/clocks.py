@@ -10,7 +10,7 @@ def skip_loop_time(seconds: float) -> None:
     """Move the running asyncio loop's clock forward. A test can then use a deadline that no busy host reaches early."""
     loop = asyncio.get_running_loop()
     time = loop.time
-    loop.time = lambda: time() + seconds  # type: ignore[method-assign]
+    loop.time = lambda: time() + seconds
 
 
 class SetClock:

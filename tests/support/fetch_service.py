@@ -23,7 +23,7 @@ def handler(*partitions: Partition) -> FetchService:
     return FetchService(Served(lookup(*partitions)), TrafficCounters())
 
 
-def lookup(*partitions: Partition):  # type: ignore[no-untyped-def]
+def lookup(*partitions: Partition):
     def find(topic: str, index: int) -> Partition:
         for each in partitions:
             if each.identity.partition == index:

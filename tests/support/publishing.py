@@ -32,7 +32,7 @@ def publish_with_retries(listeners: Sequence[Any], first: int, sent: pb.PublishR
     """Send the request to each node in turn while the error is retriable, as gRPC's retry policy does."""
     for listener in itertools.islice(itertools.cycle(listeners), first, None):
         try:
-            return listener.Publish(sent, timeout=LIMIT_S)  # type: ignore[no-any-return]
+            return listener.Publish(sent, timeout=LIMIT_S)
         except grpc.RpcError as error:
             if error.code() not in AGAIN:
                 raise
@@ -43,7 +43,7 @@ def refusal(call: Any) -> tuple[grpc.StatusCode, str, bool]:
     """Status and reason of a call that fails, and whether it says when to try again."""
     with pytest.raises(grpc.RpcError) as caught:
         call()
-    status = rpc_status.from_call(caught.value)  # type: ignore[arg-type]
+    status = rpc_status.from_call(caught.value)
     info, retry = ErrorInfo(), False
     assert status is not None, caught.value
     for detail in status.details:

@@ -17,7 +17,7 @@ def publish(listener: Any, topic: str, keys: Iterable[str]) -> None:
 def pull(listener: Any, group: str, *topics: str, **wanted: Any) -> Sequence[pb.ReceivedRecord]:
     """Make one Pull call and return its records."""
     request = pb.PullRequest(group=group, topics=topics, text=True, **wanted)
-    return listener.Pull(request, timeout=LIMIT_S).records  # type: ignore[no-any-return]
+    return listener.Pull(request, timeout=LIMIT_S).records
 
 
 def texts(records: Iterable[pb.ReceivedRecord]) -> list[str]:

@@ -28,14 +28,7 @@ class Pair:
         self.pipes: tuple[Pipe, Pipe] | None = None
         self.leading, self.following = quota(1), quota(2)
         self.fetcher = ReplicaFetcher(
-            self,  # type: ignore[arg-type]
-            Peer(1, "node1:9190"),
-            self,  # type: ignore[arg-type]
-            self,
-            SetClock(),
-            random.Random(1),
-            self.following,
-            self,  # type: ignore[arg-type]
+            self, Peer(1, "node1:9190"), self, self, SetClock(), random.Random(1), self.following, self
         )
 
     async def before_truncation(self, partition: Partition, offset: int) -> None:

@@ -50,7 +50,6 @@ def test_a_partition_serves_after_its_takeover_watch_has_failed(kind: str, tmp_p
             await one.admin.create_topic("orders", partitions=1)
             await producer.send_and_wait("orders", b"a")
             broker = one.node.broker
-            assert broker is not None
             ((identity, partition),) = [it for it in broker.replicas.partitions.items() if it[1].topic == "orders"]
             buffer: Any = SimpleNamespace(add_event=add_event)
             moved = [(identity.topic_id, EventPartition("orders", 0, 1, partition.leader_epoch))]

@@ -26,7 +26,7 @@ def test_a_broker_without_a_lease_is_not_advertised() -> None:
     mixed = TopicImage("mixed", UUID(int=1), {0: led_by(1), 1: led_by(2)})
     others = TopicImage("others", UUID(int=2), {0: led_by(2)})
     lease, controller = Lease(), Controller(mixed, others)
-    told = AdvertisedMetadata(1, lease, controller, None)  # type: ignore[arg-type]
+    told = AdvertisedMetadata(1, lease, controller, None)
     assert (told.stale, told.image) == (False, controller.image)
     lease.holds = False
     found = told.image

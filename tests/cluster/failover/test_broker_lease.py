@@ -93,8 +93,8 @@ def made(controller: Controller) -> BrokerLease:
     clock = ClusterClock(LocalSystemClock())
     clock.is_compared = True
     lease = BrokerLease(
-        controller,  # type: ignore[arg-type]
-        controller,  # type: ignore[arg-type]
+        controller,
+        controller,
         MetadataCache(MetadataImage(offset=7)),
         clock,
         heartbeat_interval_ms=HEARTBEAT_MS,

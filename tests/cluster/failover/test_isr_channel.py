@@ -40,7 +40,7 @@ def test_proposals_and_answers_come_through() -> None:
     """KIP-903: followers have the broker epochs that the leader saw, and the leader has its current one."""
     controller = Controller()
     me = SimpleNamespace(node_id=1, broker_epoch=11)
-    channel = IsrChannel(controller, me, MetadataCache())  # type: ignore[arg-type]
+    channel = IsrChannel(controller, me, MetadataCache())
     members = {1: -1, 2: 22}
     wanted = [RequestedIsr(TopicIdPartition(topic_id, 0), 5, 7, members) for topic_id in (GOOD, BAD)]
 

@@ -14,7 +14,7 @@ class World:
         self.broken = frozenset(broken)
         self.leader = 2
         self.found: frozenset[int] = frozenset()
-        self.leader_liveness = LeaderLiveness(MetadataCache(), self)  # type: ignore[arg-type]
+        self.leader_liveness = LeaderLiveness(MetadataCache(), self)
 
     async def verify(self, node_ids: Iterable[int]) -> None:
         assert list(node_ids) == [self.leader]

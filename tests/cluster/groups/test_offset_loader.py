@@ -46,7 +46,7 @@ def test_loading_gives_the_same_offsets_as_replaying_each_record(
         kept.load_record(*data)
         found = decode_record(*data)
         assert found is not None
-        one_by_one.replay(*found)  # type: ignore[arg-type]
+        one_by_one.replay(*found)
     assert list(kept.replay(loaded)) == []
     assert loaded._groups == one_by_one._groups
 

@@ -134,7 +134,6 @@ def test_the_code_of_every_error_class_has_a_name_for_clients() -> None:
 )
 def test_a_coordinator_error_code_converts_like_its_exception(kind: type[OttlaError]) -> None:
     whole, number = to_proto(kind("said")), of_code(kind.code, "group g")
-    assert number is not None
     assert int(number.code) == int(whole.code) == kind.code.value
     assert pb.ErrorCode.Name(number.code) == f"ERROR_CODE_{kind.code.name}"
     assert (number.retriable, number.retry_after_ms) == (whole.retriable, whole.retry_after_ms)
@@ -155,4 +154,4 @@ class Gone:
 def test_aborting_after_the_client_left_cancels_the_handler() -> None:
     """grpc.aio does not cancel a handler that is about to abort. An AssertionError was logged a second later."""
     with pytest.raises(asyncio.CancelledError):
-        asyncio.run(abort(Gone(), ottla.kraft.metadata.errors.InvalidRequestError("said")))  # type: ignore[arg-type]
+        asyncio.run(abort(Gone(), ottla.kraft.metadata.errors.InvalidRequestError("said")))

@@ -174,7 +174,7 @@ async def test_a_stop_ends_all_calls_with_unavailable_and_frees_the_port_and_the
         channel = running.connect()
         calls = [channel.unary_unary("/test/Wait")(bytes(1 << 20)) for _ in range(40)]
         silent = channel.stream_unary("/test/Wait")()
-        await until(lambda: len(running.server.tasks) == 41 and waiting.running)  # type: ignore[attr-defined]
+        await until(lambda: len(running.server.tasks) == 41 and waiting.running)
         host, _, port = running.address.partition(":")
         with socket.create_connection((host, int(port))):
             await asyncio.gather(running.server.stop(None), running.server.stop(None))

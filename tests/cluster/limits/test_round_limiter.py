@@ -20,7 +20,7 @@ def test_few_tasks_start_per_round_in_arrival_order() -> None:
 
         count()
         for number in range(100):
-            turns.call(lambda number=number: began.append((rounds, number)))  # type: ignore[misc]
+            turns.call(lambda number=number: began.append((rounds, number)))
         for _ in range(100):
             await asyncio.sleep(0)
         return began

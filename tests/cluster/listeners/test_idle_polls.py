@@ -26,7 +26,7 @@ class Looks:
         self.count = 0
         self._listener = listener
         self._header = listener.dispatcher.header
-        listener.dispatcher.header = self._counted  # type: ignore[method-assign]
+        listener.dispatcher.header = self._counted
 
     def _counted(self, frame: memoryview) -> RequestHeader:
         self.count += 1
@@ -220,7 +220,6 @@ def test_polls_woken_by_one_record_are_spread_over_loop_rounds() -> None:
             for each in many:
                 await each.poll(1)
             for connection in listener._connections:
-                assert connection.idle_poll is not None
                 connection.idle_poll.wait_s = LONG_S
             for each in many:
                 each.call(1)

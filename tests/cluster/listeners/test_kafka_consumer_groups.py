@@ -63,7 +63,7 @@ class ListenerUnderTest:
         self.harness = Harness({"t": 3})
         self.ended = self.loads = False
         handler = GroupService(
-            self,  # type: ignore[arg-type]
+            self,
             self,
             GroupSettingsSource(self, {}),
             HarnessClock(self.harness),
@@ -75,7 +75,7 @@ class ListenerUnderTest:
         self.groups = KafkaGroups(handler, HarnessClock(self.harness))
         self.describe = KafkaConsumerGroupDescribe(handler, self)
         self.offsets = KafkaGroupOffsets(handler, self)
-        self.admin = KafkaGroupAdmin(handler, None, self, None)  # type: ignore[arg-type]
+        self.admin = KafkaGroupAdmin(handler, None, self, None)
 
     def heartbeat_answered(self, _group_id: str, _member_id: str) -> None:
         """Do nothing: these tests do not cover connections."""

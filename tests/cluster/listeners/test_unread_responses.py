@@ -23,7 +23,7 @@ from tests.support.kafka_connection import answers, fetch, with_listener
 
 def writes_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:
     """asyncio of CPython 3.12.0 to 3.13.1: `writelines` does not pause the protocol (CVE-2024-12254)."""
-    transport = asyncio.selector_events._SelectorSocketTransport  # type: ignore[attr-defined]
+    transport = asyncio.selector_events._SelectorSocketTransport
     writelines = transport.writelines
 
     def silent(self: object, pieces: Iterable[bytes]) -> None:

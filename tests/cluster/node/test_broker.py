@@ -165,7 +165,6 @@ def test_a_broker_that_leaves_leads_nothing_and_hands_the_quorum_over() -> None:
         others = [each for each in cluster.brokers() if each is not leaving]
         for broker in others:
             found = broker.image.partition(TOPIC, 0)
-            assert found is not None
             assert node_id not in found.isr
             assert found.leader not in (node_id, -1)
             assert broker.image.brokers[leaving.node_id].fenced

@@ -20,7 +20,7 @@ class World:
         self.died: list[int] = []
         self.probes = 0
         self.streams = 0
-        self.links = RaftLinks(self, 1, random.Random(1), lambda _: ())  # type: ignore[arg-type]
+        self.links = RaftLinks(self, 1, random.Random(1), lambda _: ())
         self.links.on_death.add(self.died.append)
         self.links.connect({1: "node1:9190", 2: "node2:9190"})
 

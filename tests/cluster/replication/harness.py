@@ -38,11 +38,11 @@ class Harness:
         self.clock = LoopSetClock()
         self.manager = ReplicaManager(
             directory,
-            self,  # type: ignore[arg-type]
+            self,
             self.clock,
             random.Random(1),
-            incarnation=self,  # type: ignore[arg-type]
-            addresses=self,  # type: ignore[arg-type]
+            incarnation=self,
+            addresses=self,
             controller=self,
             isr_changes=IsrChanges(),
         )

@@ -44,7 +44,7 @@ def test_a_starting_node_does_not_report_topics_as_missing() -> None:
     follower = SimpleNamespace(is_following=False)
     admin = AdminService(
         1, None, MetadataCache(), {}, follower, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock()
-    )  # type: ignore[arg-type]
+    )
     with pytest.raises(NotCaughtUpError) as raised:
         admin.current_image()
     assert raised.value.retriable
@@ -81,7 +81,7 @@ async def test_concurrent_requests_get_unique_producer_ids() -> None:
 
     controller = Controller()
     me: Any = SimpleNamespace(node_id=1, broker_epoch=5)
-    ids = ProducerIdManager(controller, me)  # type: ignore[arg-type]
+    ids = ProducerIdManager(controller, me)
     async with asyncio.TaskGroup() as tasks:
         requesting = tasks.create_task(ids.request_blocks())
         given = await asyncio.gather(*(ids.next(None) for _ in range(4)))

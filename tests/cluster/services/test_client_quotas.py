@@ -44,7 +44,7 @@ class Admin:
 
 
 def handler(admin: Admin) -> ClientQuotaService:
-    return ClientQuotaService(admin)  # type: ignore[arg-type]
+    return ClientQuotaService(admin)
 
 
 def shown(*components: tuple[str, int, str | None], strict: bool) -> list[Mapping[str, str | None]]:
@@ -90,7 +90,6 @@ def test_parts_may_come_in_any_order_and_once() -> None:
     ops = ((PRODUCER_BYTE_RATE, 5.0),)
     wanted = [QuotaAlteration(entity=(user, user), ops=ops), QuotaAlteration(entity=(user, client), ops=ops)]
     twice, taken = asyncio.run(handler(admin).alter(ANYBODY, wanted, validate_only=False, time_left_s=None))
-    assert twice is not None
     assert "twice" in twice.message
     assert taken is None
     assert [each.entity for each in admin.asked[0].alterations] == [(client, user)]

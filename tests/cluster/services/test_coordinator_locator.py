@@ -55,8 +55,8 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
     """Return the partition count, replication factor and segment size of the offsets topic that a group creates."""
 
     async def run() -> None:
-        early = StartupTopicCreation(Controller(lab, comes_at), (1, 2, 3), lab)  # type: ignore[arg-type]
-        admin = AdminService(1, early, lab, {}, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+        early = StartupTopicCreation(Controller(lab, comes_at), (1, 2, 3), lab)
+        admin = AdminService(1, early, lab, {}, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())
         with pytest.raises(CoordinatorNotAvailableError, match="being created"):
             await CoordinatorLocator(admin, lab, NobodyIsSuspected(), AllowAll()).coordinator(ANYBODY, "g")
 
@@ -77,8 +77,8 @@ def test_the_bootstrap_nodes_file_configures_the_offsets_topic() -> None:
 )
 def test_only_the_offsets_topic_has_small_segments_by_default(topic: str, default: int) -> None:
     for lab, size in ((Lab(3), default), (Lab(3, static=STATIC), 12345)):
-        early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)  # type: ignore[arg-type]
-        admin = AdminService(1, early, lab, {}, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+        early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)
+        admin = AdminService(1, early, lab, {}, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())
         simulate(InternalTopic(admin, topic, configs=REQUIRED_SETTINGS[topic]).create())
         assert lab.image.config(topic_resource(topic))["segment.bytes"] == str(size)
 
@@ -86,8 +86,8 @@ def test_only_the_offsets_topic_has_small_segments_by_default(topic: str, defaul
 @pytest.mark.parametrize(("static", "expected"), [({}, "600000"), ({"log.cleaner.delete.retention.ms": "5"}, None)])
 def test_the_offsets_topic_keeps_markers_only_briefly_by_default(static: dict[str, str], expected: str | None) -> None:
     lab = Lab(3, static=static)
-    early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)  # type: ignore[arg-type]
-    admin = AdminService(1, early, lab, static, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())  # type: ignore[arg-type]
+    early = StartupTopicCreation(Controller(lab, 0), (1, 2, 3), lab)
+    admin = AdminService(1, early, lab, static, None, None, NO_QUOTAS, authorizer=AllowAll(), check_store=AsyncMock())
     simulate(InternalTopic(admin, OFFSETS_TOPIC).create())
     assert lab.image.config(topic_resource(OFFSETS_TOPIC)).get("delete.retention.ms") == expected
 

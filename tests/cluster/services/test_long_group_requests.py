@@ -40,7 +40,7 @@ class Node:
         self._ends_after = ends_after
         metadata = MetadataCache(MetadataImage(topics_by_name=self.harness.topics.by_name))
         self.handler = GroupService(
-            self,  # type: ignore[arg-type]
+            self,
             metadata,
             GroupSettingsSource(metadata, {}),
             SetClock(wall=self.harness.clock.wall_ms),

@@ -29,7 +29,7 @@ class Cluster:
         return self.lab.call(request, TopicsCreated)
 
     async def create(self, *wanted: NewTopic) -> tuple[CreatedTopic, ...]:
-        early = StartupTopicCreation(self, VOTERS, self.lab)  # type: ignore[arg-type]
+        early = StartupTopicCreation(self, VOTERS, self.lab)
         reply = await early.call(CreateTopics(topics=wanted), 60.0)
         assert isinstance(reply, TopicsCreated)
         return reply.topics
@@ -56,7 +56,6 @@ async def test_the_error_for_missing_brokers_names_them_and_is_retriable() -> No
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     (created,) = await Cluster(brokers=2).create(WIDE)
-    assert created.refusal is not None
     assert (created.refusal.code, created.refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
     assert created.refusal.message.endswith("try again when node 3 has registered")
     assert WAIT_S <= loop.time() - began_s < WAIT_S + 1
@@ -66,6 +65,5 @@ async def test_a_permanent_error_is_returned_at_once() -> None:
     for brokers, factor in ((1, 4), (3, 4), (1, -2)):
         cluster = Cluster(brokers)
         (created,) = await cluster.create(NewTopic(name="t", partitions=1, replication_factor=factor))
-        assert created.refusal is not None
         assert created.refusal.code == ErrorCode.INVALID_REPLICATION_FACTOR
         assert len(cluster.asked) == 1

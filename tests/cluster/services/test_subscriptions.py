@@ -83,7 +83,6 @@ def test_an_error_ends_the_subscription() -> None:
     harness.partition.lease_ended()
     assert harness.subscriptions.ready
     update = asyncio.run(harness.subscriptions.take_update(1 << 20))
-    assert update is not None
     assert isinstance(update.result.error, NotLeaderOrFollowerError)
     assert not harness.subscriptions.ready
     assert not len(harness.partition.on_commit)

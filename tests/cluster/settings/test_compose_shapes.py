@@ -304,7 +304,6 @@ def test_a_mounted_server_properties_is_not_ignored(text: str) -> None:
 )
 def test_a_variable_lists_topics(variables: dict[str, str]) -> None:
     translation = Container().load(ZOOKEEPER | variables).translation
-    assert translation is not None
     assert translation.topics == (
         NewTopic(name="orders", partitions=3, replication_factor=1),
         NewTopic(name="prices", partitions=1, replication_factor=1, configs={"cleanup.policy": "compact"}),

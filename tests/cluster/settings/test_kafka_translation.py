@@ -49,7 +49,6 @@ def test_a_node_of_apaches_cluster_is_translated() -> None:
     assert addresses[:3] == ["kafka-2:19092", "kafka-2:9093", "localhost:39092"]
     assert (config.log_dir, config.cluster_id, config.warnings) == ("kafka-logs", "", ())
     assert config.static["group.initial.rebalance.delay.ms"] == "0"
-    assert config.translation is not None
     assert {
         "process.roles=broker,controller: the node serves partitions and votes in the metadata quorum",
         "the listener CONTROLLER://:9093 is PEER://0.0.0.0:9093",
@@ -60,7 +59,6 @@ def test_a_node_of_apaches_cluster_is_translated() -> None:
 
 def test_one_replica_is_no_risk_for_a_single_node() -> None:
     translation = in_image(single_node()).translation
-    assert translation is not None
     assert "replica" not in "".join(translation.risks)
 
 

@@ -71,10 +71,10 @@ class LoopTime:
             if seconds > self.longest_s or seconds > self._limit_s:
                 self._took(handle, seconds)
 
-        asyncio.Handle._run = timed  # type: ignore[method-assign, assignment]
+        asyncio.Handle._run = timed
         gc.callbacks.append(self._collecting)
         try:
             yield
         finally:
             gc.callbacks.remove(self._collecting)
-            asyncio.Handle._run = run  # type: ignore[method-assign]
+            asyncio.Handle._run = run

@@ -112,5 +112,4 @@ def test_ctrl_c_while_it_waits_commits_what_the_program_has_dealt_with(
     )
     assert done.stderr.rstrip().endswith("KeyboardInterrupt")
     found = asyncio.run(committed())
-    assert found is not None
     assert found.offset == 10

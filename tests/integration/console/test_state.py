@@ -81,7 +81,7 @@ def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureConsole]
 
 @pytest.fixture(scope="module")
 def admin(console: SecureConsole) -> Mapping[str, str]:
-    return dict(console.cluster.admin_access().credentials().grpc_metadata())  # type: ignore[union-attr]
+    return dict(console.cluster.admin_access().credentials().grpc_metadata())
 
 
 @pytest.fixture(autouse=True)

@@ -100,10 +100,8 @@ def test_each_request_has_only_the_rights_of_its_user(console: SecureConsole) ->
 def test_a_peer_listener_accepts_forwarded_calls_only_from_nodes(console: SecureConsole) -> None:
     access = access_of_node(console)
     keys, peer = access.certificate, access.peers[1]
-    assert keys is not None
     node = grpc.ssl_channel_credentials(keys.trusted_pem, keys.key_pem, keys.chain_pem)
     listener = NodeSecurity(load(console.cluster.node(1).config, {}, [])).listeners["GRPC"].tls
-    assert listener is not None
     other = listener._loaded.material
 
     def status(credentials: grpc.ChannelCredentials, caller: Caller = ADMIN, **changes: str) -> str:

@@ -103,7 +103,6 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: 
         async with ottla.Consumer(recorded.bootstrap, group_id="billing") as consumer:
             where = TopicPartition("orders", 0)
             found_offset = (await consumer.committed([where]))[where]
-            assert found_offset is not None
             assert (found_offset.offset, found_offset.metadata) == (contents.COMMITTED, contents.METADATA)
 
     asyncio.run(check())

@@ -247,7 +247,7 @@ def refused(stream: Stream) -> tuple[grpc.StatusCode, str, str]:
     """Return the status code, reason and message of the stream's error."""
     error = stream.end()
     assert error is not None
-    status = rpc_status.from_call(error)  # type: ignore[arg-type]
+    status = rpc_status.from_call(error)
     info = ErrorInfo()
     assert status is not None, error
     for detail in status.details:

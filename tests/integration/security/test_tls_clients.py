@@ -47,7 +47,7 @@ def test_every_kind_of_client_takes_a_configuration(node: TlsCluster) -> None:
         async with asyncio.timeout(LIMIT_S), billing:
             await handled.wait()
         view = ClusterView(config)
-        heartbeats = BlockedHeartbeats(None, None, view)  # type: ignore[arg-type]
+        heartbeats = BlockedHeartbeats(None, None, view)
         heartbeats._renew_credentials()
         assert heartbeats._find("billing") == node.grpc[1]
         heartbeats.stop()

@@ -132,7 +132,6 @@ def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nod
             words = [sys.executable, str(FOLDER / "load.py"), cluster.bootstrap, topic]
             load = loads[topic] = stack.enter_context(subprocess.Popen(words, env=program, stdin=PIPE, stdout=PIPE))
             stack.callback(load.kill)
-            assert load.stdout is not None
             assert load.stdout.readline().decode().startswith(program["PYTHONPATH"])
         for first, program, previous in ((1, CURRENT, old), (2, old, CURRENT), (3, CURRENT, old)):
             second, third = sorted({1, 2, 3} - {first})

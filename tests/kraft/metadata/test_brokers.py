@@ -35,7 +35,7 @@ def request(node_id: int = 9, **fields: object) -> RegisterBrokerRequest:
         "max_metadata_level": LATEST_METADATA_LEVEL,
         **fields,
     }
-    return RegisterBrokerRequest(node_id=node_id, **told)  # type: ignore[arg-type]
+    return RegisterBrokerRequest(node_id=node_id, **told)
 
 
 def test_a_new_broker_is_fenced_and_its_epoch_is_the_offset_of_its_registration() -> None:

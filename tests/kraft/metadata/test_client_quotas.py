@@ -78,7 +78,6 @@ def test_invalid_quotas_are_rejected(
 ) -> None:
     lab = Lab(1)
     refusal = alter(lab, parts, *ops)
-    assert refusal is not None
     assert refusal.code == ErrorCode.INVALID_REQUEST
     assert words in refusal.message
     assert not lab.image.quotas

@@ -39,7 +39,6 @@ def test_a_group_has_its_own_timeouts_within_the_brokers_limits() -> None:
 def test_invalid_group_settings_are_rejected(values: dict[str, str], code: ErrorCode, words: str) -> None:
     lab = Lab(1)
     refusal = lab.configure(GROUP, values).refusal
-    assert refusal is not None
     assert refusal.code == code
     assert words in refusal.message
     assert GROUP not in lab.image.configs
@@ -49,7 +48,6 @@ def test_the_session_timeout_must_exceed_the_heartbeat_interval() -> None:
     lab = Lab(1, static={"group.consumer.min.session.timeout.ms": "5000"})
     lab.configure(GROUP, {HEARTBEAT: "6000"})
     refusal = lab.configure(GROUP, {SESSION: "6000"}).refusal
-    assert refusal is not None
     assert "must be more than" in refusal.message
     assert lab.configure(GROUP, {SESSION: "6001"}).refusal is None
 
@@ -68,7 +66,6 @@ def test_the_session_timeout_must_exceed_the_heartbeat_interval() -> None:
 )
 def test_invalid_client_metrics_subscriptions_are_rejected(values: dict[str, str], code: ErrorCode) -> None:
     refusal = Lab(1).configure(METRICS, values).refusal
-    assert refusal is not None
     assert refusal.code == code
 
 
@@ -82,5 +79,4 @@ def test_a_client_metrics_subscription_is_stored() -> None:
 @pytest.mark.parametrize("kind", [ResourceType.GROUP, ResourceType.CLIENT_METRICS])
 def test_settings_without_a_resource_name_are_rejected(kind: ResourceType) -> None:
     refusal = Lab(1).configure(ConfigResource(kind, ""), {}).refusal
-    assert refusal is not None
     assert refusal.code == ErrorCode.INVALID_REQUEST

@@ -114,7 +114,6 @@ def test_an_invalid_change_is_rejected_completely(
     lab = lab_with_topic()
     entries = len(lab.log)
     refusal = lab.configure(resource, {**values}, unset).refusal
-    assert refusal is not None
     assert (refusal.code, words in refusal.message) == (code, True), refusal
     assert len(lab.log) == entries
 

@@ -60,7 +60,7 @@ class ControllerMachine(RuleBasedStateMachine):
 
     def try_to(self, request: object) -> None:
         with suppress(MetadataError):
-            self.lab.call(request, replies.Reply)  # type: ignore[arg-type]
+            self.lab.call(request, replies.Reply)
 
     @rule(node=nodes, disk=st.integers(0, 1), clean=st.booleans(), rack=st.sampled_from("ab"))
     def register(self, node: int, disk: int, clean: bool, rack: str) -> None:

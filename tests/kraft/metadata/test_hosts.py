@@ -59,7 +59,6 @@ def test_a_dead_host_gets_a_replica_rather_than_a_live_host_a_second_one() -> No
 
 def test_more_replicas_than_hosts_are_refused() -> None:
     refusal = create(Lab(4, hosts="aabb"), 3, voters=(1, 2, 3)).refusal
-    assert refusal is not None
     assert "the 4 brokers run on 2 hosts" in refusal.message
 
 

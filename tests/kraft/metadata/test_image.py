@@ -47,8 +47,6 @@ def test_a_new_image_shares_unchanged_parts_with_the_old_one() -> None:
     assert new.brokers is TWO.brokers
     assert new.configs is TWO.configs
     changed, before = new.partition("a", 0), TWO.partition("a", 0)
-    assert changed is not None
-    assert before is not None
     assert (changed.isr, before.isr) == ((1,), (1, 2))
     assert (new.offset, new.term) == (1, 1)
 

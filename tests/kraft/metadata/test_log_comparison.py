@@ -218,7 +218,6 @@ def test_an_operators_election_is_refused_unless_all_running_replicas_were_compa
         lab.fence(1)
         lab.start(1)
     (result,) = lab.call(ElectLeaders(unclean=True, compared=(compared,)), replies.LeadersElected).partitions
-    assert result.refusal is not None
     assert (result.refusal.retriable, advice in result.refusal.message, lab.partition("t").leader) == (True, True, -1)
 
 

@@ -82,11 +82,9 @@ def test_an_elr_member_that_has_lost_records_needs_an_unclean_election() -> None
 def test_an_unclean_election_is_marked_and_clears_the_elr() -> None:
     nobody, unclean = after(after(HEALTHY, {2}), set()), RequestedReplicas(winner=Winner(3, Outcome.UNCLEAN))
     record = change(nobody, {3}, unclean, min_isr=3)
-    assert record is not None
     assert not record.unclean, "3 is eligible"
     nobody = after(after(after(HEALTHY, {1, 2}), {1}), set())
     record = change(nobody, {3}, unclean)
-    assert record is not None
     assert record.unclean
     new = merged(nobody, record)
     assert (new.leader, new.isr, new.elr) == (3, (3,), ())

@@ -93,7 +93,6 @@ def test_a_reassignment_can_be_cancelled() -> None:
 
 def test_cancelling_without_a_reassignment_is_rejected() -> None:
     refusal = reassign(lab_with_topic())
-    assert refusal is not None
     assert refusal.code == ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
 
 
@@ -104,7 +103,6 @@ def test_a_cancellation_that_would_lose_records_is_rejected() -> None:
     lab.fence(1)
     assert lab.partition("t").isr == (4,)
     refusal = reassign(lab)
-    assert refusal is not None
     assert (refusal.code, "none of which has all" in refusal.message) == (39, True)
 
 
@@ -142,5 +140,4 @@ def test_invalid_reassignments_are_rejected(
     replicas: tuple[int, ...], topic: str, partition: int, code: ErrorCode, words: str
 ) -> None:
     refusal = reassign(lab_with_topic(), *replicas, topic=topic, partition=partition)
-    assert refusal is not None
     assert (refusal.code, words in refusal.message) == (code, True), refusal

@@ -30,7 +30,6 @@ def test_the_survivor_leads_its_in_sync_partitions_in_unused_leader_epochs() -> 
     assert after.next_producer_id >= before.next_producer_id + JUMPS.start
     for topic, number, new in after.partitions():
         old = before.partition(topic.topic_id, number)
-        assert old is not None
         assert new.leader == (3 if 3 in old.isr else -1)
         assert new.leader_epoch >= old.leader_epoch + LEADER_EPOCHS
     assert {node_id for node_id, broker in after.brokers.items() if broker.fenced} == {1, 2}

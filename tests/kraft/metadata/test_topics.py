@@ -35,7 +35,6 @@ def test_a_new_topic_has_live_leaders() -> None:
     made = create(lab, NewTopic(name="t", partitions=6, replication_factor=3))[0]
     assert (made.partitions, made.replication_factor, made.refusal) == (6, 3, None)
     topic = lab.image.topic("t")
-    assert topic is not None
     assert topic.topic_id == made.topic_id
     leaders = [partition.leader for partition in topic.partitions.values()]
     assert sorted(leaders) == [1, 1, 2, 2, 3, 3]
@@ -154,7 +153,6 @@ def test_the_offsets_topic_cannot_be_deleted_or_get_more_partitions() -> None:
     lab = Lab(1)
     lab.create(OFFSETS_TOPIC, (1,))
     (kept,) = lab.call(DeleteTopics(names=(OFFSETS_TOPIC,)), replies.TopicsDeleted).topics
-    assert kept.refusal is not None
     assert "delete groups instead" in kept.refusal.message
     with pytest.raises(InvalidPartitionsError, match="fixed number of partitions"):
         lab.call(CreatePartitions(topic=OFFSETS_TOPIC, total_count=2), replies.Done)
@@ -165,7 +163,6 @@ def test_the_topic_of_delayed_records_cannot_be_deleted_or_get_more_partitions()
     lab = Lab(1)
     lab.create(DELAYS_TOPIC, (1,))
     (kept,) = lab.call(DeleteTopics(names=(DELAYS_TOPIC,)), replies.TopicsDeleted).topics
-    assert kept.refusal is not None
     assert "delete their topics" in kept.refusal.message
     with pytest.raises(InvalidPartitionsError, match="fixed number of partitions"):
         lab.call(CreatePartitions(topic=DELAYS_TOPIC, total_count=2), replies.Done)
@@ -229,7 +226,6 @@ def test_lists_may_contain_spaces_and_contradictory_settings_are_rejected() -> N
     assert lab.image.config(topic)["cleanup.policy"] == "compact,delete"
     lab.configure(topic, {"max.compaction.lag.ms": "1000"})
     refusal = lab.configure(topic, {"min.compaction.lag.ms": "1001"}).refusal
-    assert refusal is not None
     assert "min.compaction.lag.ms=1001 exceeds max.compaction.lag.ms=1000" in refusal.message
     refusal = lab.configure(CLUSTER, {"log.cleaner.max.compaction.lag.ms": "1"}).refusal
     assert refusal is None

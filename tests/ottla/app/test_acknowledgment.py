@@ -15,7 +15,7 @@ def collector(app: App, size: int, written: list[str], **settings: object) -> No
     """Writes the records in groups, and acknowledges each group at once."""
     held: list[tuple[str, Acknowledgment]] = []
 
-    @app.listen("orders", ack=Ack(manual=True), **settings)  # type: ignore[arg-type]
+    @app.listen("orders", ack=Ack(manual=True), **settings)
     async def collect(order: str, acknowledgment: Acknowledgment) -> None:
         held.append((order, acknowledgment))
         if len(held) == size:

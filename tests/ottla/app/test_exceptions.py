@@ -21,7 +21,7 @@ class AwkwardError(Exception):
     """`str()` and `repr()` fail on a missing attribute."""
 
     def __str__(self) -> str:
-        return cast("str", self.answer.text)  # type: ignore[attr-defined]
+        return cast("str", self.answer.text)
 
     __repr__ = __str__
 
@@ -317,7 +317,7 @@ def test_a_wrapped_async_handler_is_awaited() -> None:
 
 def test_a_partial_failure_needs_indexes() -> None:
     with pytest.raises(TypeError):
-        PartialFailure(["first"])  # type: ignore[list-item]
+        PartialFailure(["first"])
 
 
 def test_the_stack_of_an_exception_with_long_text_is_kept() -> None:

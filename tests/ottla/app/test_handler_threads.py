@@ -43,7 +43,7 @@ def test_a_function_that_raises_stop_iteration_returns() -> None:
 def test_context_variables_reach_plain_handlers() -> None:
     app, seen = App("billing"), list[str]()
 
-    async def named(message, call):  # type: ignore[no-untyped-def]
+    async def named(message, call):
         REQUEST.set(message.key.decode())
         return await call(message)
 

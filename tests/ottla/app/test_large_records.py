@@ -30,7 +30,7 @@ def test_only_the_key_of_a_record_that_cannot_be_copied_waits(
     async def limited(cluster: MemoryCluster, to: str, partition: int, record: NewRecord) -> Awaitable[int]:
         if to == topic and record.value == b"large" and refuses[0]:
             cluster.moves += 1
-            return await refuse() if at_once else refuse()  # type: ignore[return-value]
+            return await refuse() if at_once else refuse()
         return await send(cluster, to, partition, record)
 
     monkeypatch.setattr(MemoryCluster, "send", limited)

@@ -84,7 +84,6 @@ def test_an_app_that_ends_raises_into_its_program(monkeypatch: pytest.MonkeyPatc
         # The program's task no longer has a pending cancellation.
         await asyncio.sleep(0)
         task = asyncio.current_task()
-        assert task is not None
         return task.cancelling()
 
     assert asyncio.run(program()) == 0

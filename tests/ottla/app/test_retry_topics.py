@@ -37,7 +37,7 @@ def test_a_service_handles_only_its_own_retries(billing_fails: bool) -> None:
         assert sum(counts.filtered for counts in billing.report().handlers) == 2
     assert [message.topic for message in mails] == ["orders", "orders-retry-0", "orders-retry-1"]
     assert len(charges) == (3 if billing_fails else 1)
-    assert test._cluster.committed["billing-retry-1"]["orders-retry-1", 0].offset == 1 + billing_fails  # type: ignore[index]
+    assert test._cluster.committed["billing-retry-1"]["orders-retry-1", 0].offset == 1 + billing_fails
 
 
 @pytest.mark.parametrize(

@@ -58,7 +58,7 @@ class ShopHistory(Workers):
         expected = NewOrder if self.is_bad_release else Order
 
         @app.listen("orders", retry=self.retry, concurrency=self.rng.choice((1, 4)))
-        async def charge(order: expected, message: Message) -> None:  # type: ignore[valid-type]
+        async def charge(order: expected, message: Message) -> None:
             await self._charge(process, order, message)
 
     async def _charge(self, process: Process, order: Order, message: Message) -> None:

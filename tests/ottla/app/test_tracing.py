@@ -109,9 +109,7 @@ def test_spans_follow_the_conventions_for_messaging(spans: InMemorySpanExporter)
     (created,) = named(spans, "create sent")
     assert created.kind is SpanKind.PRODUCER
     assert created.parent is not None
-    assert processed.context is not None
     assert created.parent.span_id == processed.context.span_id
-    assert created.context is not None
     assert f"{created.context.span_id:016x}" in (dict(sent.headers)["traceparent"] or b"").decode()
     names = {each.name for each in spans.get_finished_spans()}
     assert names == {"process orders", "create sent", "create returned", "create produced"}
@@ -129,7 +127,6 @@ def test_the_span_of_a_batch_has_links_to_all_its_records(spans: InMemorySpanExp
         test.run(send(b"ann", b"bob"))
         test.settle()
     first = named(spans, "process orders")[0]
-    assert first.attributes is not None
     assert first.attributes["messaging.batch.message_count"] == len(first.links) == 2
     assert first.parent is None
     assert first.status.status_code is StatusCode.ERROR

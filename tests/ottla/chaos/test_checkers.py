@@ -256,7 +256,6 @@ def test_the_limit_of_downtime_applies_to_each_acknowledgement(limit: float, ano
 def test_a_backlog_from_the_warm_up_is_no_downtime() -> None:
     sends = [send(start, f"{start}x{start}", took=5) for start in range(8)]
     verdict = judge_history(History([*sends, ClientsReady(5)]))
-    assert verdict.longest_gap is not None
     assert verdict.longest_gap.seconds == 1
 
 

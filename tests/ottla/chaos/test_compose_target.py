@@ -71,7 +71,6 @@ def test_an_ended_command_leaves_no_child_to_process_1() -> None:
     command = "sh -c 'echo $$; exec sleep 600'; echo continued"
     words = ["sh", "-c", RUN_SCRIPT, "sh", command]
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True, start_new_session=True) as shell:
-        assert shell.stdout is not None
         group, child = shell.stdout.readline().strip(), int(shell.stdout.readline())
         with subprocess.Popen(["sh", "-c", END_SCRIPT, "sh", group]):
             assert shell.wait() >= 0, "the shell has died of a signal, and has not waited for its child"

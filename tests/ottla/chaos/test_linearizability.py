@@ -40,7 +40,6 @@ def test_the_verdicts_on_the_published_histories_are_those_of_porcupine() -> Non
     with tarfile.open(Path(__file__).with_name("porcupine") / "etcd.tar.xz") as archive:
         for number in range(103):
             file = archive.extractfile(f"etcd_{number:03}.log")
-            assert file is not None
             verdicts[number] = first_nonlinearizable(parse_jepsen_log(file.read().decode()))
     assert {number for number, stuck in verdicts.items() if stuck is None} == LINEARIZABLE | {EMPTY}
 

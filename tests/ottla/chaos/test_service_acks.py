@@ -46,7 +46,6 @@ def test_the_place_of_acks_among_the_causes_of_a_loss(
     events = history(*LOSS_AT_NODE_FAULT * is_at_node_fault, *readings(*counts), committed=20)
     verdict = judge_history(History(events))
     assert verdict.result == "fail"
-    assert verdict.service is not None
     causes = verdict.service.possible_causes["unhandled"]
     assert [place for place, cause in enumerate(causes) if cause.startswith(ACKS)] == places
 

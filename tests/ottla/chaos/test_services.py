@@ -162,7 +162,6 @@ def test_a_correct_service_passes(keys: str) -> None:
     verdict = verdict_on(Billing(), keys)
     assert verdict.result == "pass", verdict.explanation
     assert {fault.role for fault in verdict.faults} >= {"app"}
-    assert verdict.service is not None
     assert verdict.service.repeated
 
 
@@ -315,7 +314,6 @@ def test_a_service_that_is_faster_than_any_burst_gets_a_stream(monkeypatch: pyte
     monkeypatch.setattr("ottla.chaos.apps.service.BACKLOG_S", 1)
     monkeypatch.setattr("ottla.chaos.apps.service.STREAM_STEP", 2)
     verdict = verdict_on(Billing(work_s=0), RECORDS + TO_TOPIC + "rate = 1")
-    assert verdict.service is not None
     assert (verdict.result, min(verdict.service.in_flight) > 1) == ("pass", True), verdict.explanation
 
 

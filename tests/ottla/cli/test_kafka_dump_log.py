@@ -141,7 +141,6 @@ def test_group_records_are_shown_decoded() -> None:
     )
     group = GroupMetadataValue(protocol_type="consumer", generation=1, members=(member,))
     found = key_and_value(encode_key(GroupMetadataKey(group="g")), encode_value(group))
-    assert found is not None
     assert '"subscription":{"topics":["t"],"userData":null,"ownedPartitions":[]' in found[1]
     assert '"assignment":"/w=="' in found[1]
 

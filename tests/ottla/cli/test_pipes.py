@@ -44,7 +44,6 @@ def test_a_closed_pipe_is_not_a_failure(ottla: Ottla, cluster: LocalCluster, lin
     """`| head -1`."""
     ottla("topics create piped --if-not-exists")
     with _started(cluster.bootstrap, *line.split()) as command:
-        assert command.stdout is not None
         command.stdout.close()
         assert command.wait(LIMIT_S) == 0, command.stderr and command.stderr.read()
 
@@ -52,7 +51,6 @@ def test_a_closed_pipe_is_not_a_failure(ottla: Ottla, cluster: LocalCluster, lin
 @pytest.mark.parametrize("line", ["--help", "--version", "topics --help", "topics list --help"])
 def test_a_help_text_that_nobody_reads_to_its_end_is_no_failure(line: str) -> None:
     with _started("", *line.split()) as command:
-        assert command.stdout is not None
         command.stdout.close()
         assert command.wait(LIMIT_S) == 0, command.stderr and command.stderr.read()
 
@@ -67,7 +65,6 @@ def test_a_stream_ends_when_its_pipe_is_closed(ottla: Ottla, cluster: LocalClust
     assert ottla("produce streamed", stdin=lines).code == 0
     words = line.format(kafka=cluster.nodes[0].kafka).split()
     with _started(cluster.bootstrap, *words, "streamed", "--from-beginning") as command:
-        assert command.stdout is not None
         assert command.stdout.readline()
         command.stdout.close()
         # These records go to a closed pipe.

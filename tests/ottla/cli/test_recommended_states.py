@@ -154,7 +154,7 @@ def test_replicas_move_off_nodes_that_were_unregistered_one_after_the_other(ottl
     """The move was refused for each partition that had replicas on both nodes."""
     there = f"--bootstrap {five.bootstrap}"
 
-    def on_five(line: str, *words: str, stdin: str = ""):  # type: ignore[no-untyped-def]
+    def on_five(line: str, *words: str, stdin: str = ""):
         return ottla(f"{line} {there}", *words, stdin=stdin)
 
     on_five("topics create wide --partitions 10 --replication-factor 3")

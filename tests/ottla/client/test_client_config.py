@@ -52,7 +52,6 @@ def test_the_environment_gives_the_default(tmp_path: Path, monkeypatch: pytest.M
     for given, expected in ((None, ["a:1", "a:2"]), (DEFAULT_BOOTSTRAP, ["a:1", "a:2"]), ("b:1", ["b:1"])):
         addresses, config = addresses_and_config(given)
         assert addresses == expected
-        assert config is not None
         assert config.credentials().tls is not None
     monkeypatch.setenv("OTTLA_BOOTSTRAP", "c:1")
     own = ClientConfig({"bootstrap.servers": "d:1"})
@@ -89,7 +88,6 @@ def test_the_properties_of_kafkas_tools_give_the_login(tmp_path: Path) -> None:
         encoding="utf-8",
     )
     config = client_config(tool_parser("x", "").parse_args(["--bootstrap-server=a:1", f"--command-config={file}"]))
-    assert config is not None
     found = config.credentials()
     assert (found.user, found.password.reveal(), found.mechanism) == ("anna", "a=b c", "PLAIN")
 

@@ -89,7 +89,7 @@ def test_waiting_for_many_records_does_not_block_the_loop(harness: Harness) -> N
     assert not first.done()
     with first._condition:
         held.set()
-        while not first._is_taken:  # type: ignore[attr-defined]
+        while not first._is_taken:
             time.sleep(0.001)
         looking = threading.Thread(target=second.done, daemon=True)
         looking.start()

@@ -110,7 +110,6 @@ def test_a_response_after_leaving_is_ignored() -> None:
     member = _member()
     request = member.request()
     farewell = member.leave()
-    assert farewell is not None
     assert (farewell.member_id, farewell.member_epoch) == ("me", -1)
     member.answered(request, _answer(1, t=[0]))
     assert not member.is_member
@@ -122,7 +121,6 @@ def test_a_response_after_leaving_is_ignored() -> None:
 
 def test_a_static_member_says_that_it_will_be_back() -> None:
     farewell = _member(instance_id="one").leave()
-    assert farewell is not None
     assert (farewell.member_epoch, farewell.group_instance_id) == (-2, "one")
 
 

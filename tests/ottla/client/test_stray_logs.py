@@ -52,7 +52,7 @@ def test_the_records_of_all_truncations_are_restored_once_and_in_order() -> None
         each.log.folder = f"{each.log.latest_leader_epoch} 2 {each.log.log_end_offset}"
 
     async def restored() -> list[bytes | None]:
-        pages = unique_records(TruncatedCopies(), copies_to_restore(copies)[0])  # type: ignore[arg-type]
+        pages = unique_records(TruncatedCopies(), copies_to_restore(copies)[0])
         return [record.value async for page in pages for record in page]
 
     assert asyncio.run(restored()) == [b"0/2", b"0/3", b"0/4", b"7/2", b"7/3"]

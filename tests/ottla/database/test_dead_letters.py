@@ -69,7 +69,6 @@ def test_a_dead_letter_is_read_back_unchanged(dead_letters: DeadLetterTable, eng
     assert [each.dead_letter for each in run(dead_letters.find())] == [dead_letter(0), strange]
     with engine.connect() as connection:
         row = connection.execute(select(table).order_by(table.c.id)).first()
-        assert row is not None
         assert (row.value_text, row.key_text) == ('{"n": 1}', "anna")
 
 

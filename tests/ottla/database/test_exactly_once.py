@@ -62,7 +62,7 @@ def lost_commits(monkeypatch: pytest.MonkeyPatch, count: int) -> Callable[[], in
         if left[0]:
             left[0] -= 1
             raise OperationalError("COMMIT", {}, OSError("the database has crashed"))
-        settle(*arguments)  # type: ignore[arg-type]
+        settle(*arguments)
 
     monkeypatch.setattr(relay, "settle", crash)
     return lambda: left[0]

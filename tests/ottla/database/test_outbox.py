@@ -118,7 +118,7 @@ def test_asynchronous_sessions_and_connections(
             outbox.add(session, topic, "of a session")
         async with engine.begin() as connection:
             with pytest.raises(DatabaseError, match="run_sync"):
-                outbox.add(connection, topic, "lost")  # type: ignore[arg-type]
+                outbox.add(connection, topic, "lost")
             await connection.run_sync(outbox.add, topic, "of a connection")
         await engine.dispose()
 

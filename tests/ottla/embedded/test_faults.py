@@ -126,7 +126,7 @@ def test_the_error_for_an_unknown_target_names_it(ottla_cluster: Cluster) -> Non
     with pytest.raises(ottla.OttlaError, match="there is no node 9; there are 1, 2, 3"):
         ottla_cluster.kill(9)
     with pytest.raises(ottla.OttlaError, match="there is no node '1'; there are 1, 2, 3"):
-        ottla_cluster.kill("1")  # type: ignore[arg-type]
+        ottla_cluster.kill("1")
 
 
 @pytest.mark.parametrize(
@@ -162,7 +162,7 @@ def test_a_condition_that_is_always_true_is_refused(ottla_cluster: Cluster) -> N
     with pytest.raises(ottla.OttlaError, match=r"await cluster\.until"):
         ottla_cluster.wait_until(never)
     with pytest.raises(ottla.OttlaError, match=r"True is a value, not a condition.*write `lambda:`"):
-        ottla_cluster.wait_until(True)  # type: ignore[arg-type]
+        ottla_cluster.wait_until(True)
 
 
 def test_a_send_with_too_few_replicas_does_not_wait_forever(ottla_cluster: Cluster) -> None:
@@ -201,7 +201,7 @@ def test_read_waits_for_a_topic_that_does_not_exist_yet(ottla_cluster: Cluster) 
         assert [record.value for record in reading.result()] == [b"late"]
 
 
-def test_a_disk_that_is_real_does_not_fail_on_demand(ottla_cluster_factory, tmp_path) -> None:  # type: ignore[no-untyped-def]
+def test_a_disk_that_is_real_does_not_fail_on_demand(ottla_cluster_factory, tmp_path) -> None:
     with (
         ottla_cluster_factory(nodes=1, folder=tmp_path) as cluster,
         pytest.raises(FaultUnavailableError, match="omit the directory"),

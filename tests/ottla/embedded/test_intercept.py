@@ -191,7 +191,6 @@ def test_intercepted_metadata_still_lists_the_brokers(ottla_cluster: Cluster) ->
     with ottla_cluster.intercept("Metadata", error="TOPIC_AUTHORIZATION_FAILED"):
         found = admin.list_topics(topic, timeout=LIMIT_S)
         error = found.topics[topic].error
-        assert error is not None
         assert error.code() == ErrorCode.TOPIC_AUTHORIZATION_FAILED
         assert len(found.brokers) == 3
     assert admin.list_topics(topic, timeout=LIMIT_S).topics[topic].error is None

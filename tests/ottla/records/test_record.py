@@ -23,7 +23,7 @@ RECORDS = st.lists(
 
 
 @given(RECORDS, st.sampled_from(Compression))
-def test_decoding_restores_the_records(records: list, compression: Compression) -> None:  # type: ignore[type-arg]
+def test_decoding_restores_the_records(records: list, compression: Compression) -> None:
     data = encode_batch(records, compression=compression, base_offset=100)
     found = [(r.timestamp_ms, r.key, r.value, [tuple(h) for h in r.headers]) for r in decode_batch(data)]
     assert found == [(t, k, v, [tuple(h) for h in hs]) for t, k, v, hs in records]
@@ -32,7 +32,7 @@ def test_decoding_restores_the_records(records: list, compression: Compression) 
 
 
 @given(RECORDS)
-def test_the_size_is_known_before_the_batch_is_built(records: list) -> None:  # type: ignore[type-arg]
+def test_the_size_is_known_before_the_batch_is_built(records: list) -> None:
     builder = BatchBuilder()
     for relative, record in enumerate(records):
         assert builder.append(*record) == relative
@@ -106,11 +106,7 @@ def keyed(header: BatchHeader, data: bytes) -> object:
 
 
 @given(RECORDS, st.booleans(), st.data())
-def test_keyed_records_returns_the_same_as_decoding(
-    records: list,  # type: ignore[type-arg]
-    stamped: bool,
-    drawn: st.DataObject,
-) -> None:
+def test_keyed_records_returns_the_same_as_decoding(records: list, stamped: bool, drawn: st.DataObject) -> None:
     """For damaged bytes, both raise."""
     data = encode_batch(records, base_offset=7)
     header = parse_header(data)

@@ -142,7 +142,7 @@ def test_all_apps_use_one_loop(billing: Billing) -> None:
 
 
 def test_an_app_that_cannot_start_leaves_nothing_open(billing: Billing) -> None:
-    with pytest.raises(FileNotFoundError), TestApp(App("broken", lifespan=Path("/missing").open)):  # type: ignore[arg-type]
+    with pytest.raises(FileNotFoundError), TestApp(App("broken", lifespan=Path("/missing").open)):
         pass
     with TestApp(billing.app) as test:
         test.send("orders", ["apples"])

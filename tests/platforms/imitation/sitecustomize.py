@@ -67,10 +67,10 @@ def imitate_windows() -> None:
 
     remove(ONLY_UNIX)
     vars(signal)["SIGBREAK"] = signal.SIGQUIT
-    sys.modules |= dict.fromkeys(("fcntl", "resource", "pwd", "grp", "termios", "uvloop"))  # type: ignore[arg-type]
+    sys.modules |= dict.fromkeys(("fcntl", "resource", "pwd", "grp", "termios", "uvloop"))
     del asyncio.SelectorEventLoop.add_signal_handler, asyncio.SelectorEventLoop.remove_signal_handler
     for stream in (sys.stdin, sys.stdout, sys.stderr):
-        stream.reconfigure(encoding="cp1252", errors=stream.errors)  # type: ignore[union-attr]
+        stream.reconfigure(encoding="cp1252", errors=stream.errors)
 
 
 def imitate_macos() -> None:
@@ -104,7 +104,7 @@ def imitate_macos() -> None:
         return linux_function(self, name)
 
     vars(fcntl)["fcntl"], vars(resource)["setrlimit"] = control_file, set_limit
-    socket.socket.bind, ctypes.CDLL.__getitem__ = bind, c_function  # type: ignore[method-assign, assignment]
+    socket.socket.bind, ctypes.CDLL.__getitem__ = bind, c_function
 
 
 {"darwin": imitate_macos, "win32": imitate_windows}[PLATFORM]()

@@ -51,7 +51,7 @@ class Entry(NamedTuple):
 def request(value: str, name: str, **when: object) -> pb.PublishRequest:
     """Return a request with one record, whose key is its client's name."""
     record = log_pb2.Record(key_text=value.partition("/")[0], value_text=value)
-    return pb.PublishRequest(topic=TOPIC, records=[record], request_id=name, **when)  # type: ignore[arg-type]
+    return pb.PublishRequest(topic=TOPIC, records=[record], request_id=name, **when)
 
 
 def at(wall_ms: int) -> Timestamp:

@@ -117,7 +117,7 @@ def when_kept(death: Death, patch: pytest.MonkeyPatch) -> None:
 
     async def kept(self: DelayLeader, sent: Any) -> Any:
         found = await keep(self, sent)
-        await death.here(self.runtime._served._node_id)  # type: ignore[attr-defined]
+        await death.here(self.runtime._served._node_id)
         return found
 
     patch.setattr(DelayLeader, "handle_rpc", kept)

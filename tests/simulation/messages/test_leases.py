@@ -265,7 +265,7 @@ async def test_planned_stops_and_moves_repeat_no_job(seed: int) -> None:
                     done.append(job)
                     await until_answered(lambda record=record: queue.ack([record]))
 
-    async def until_answered(call):  # type: ignore[no-untyped-def]
+    async def until_answered(call):
         while True:
             try:
                 return await call()

@@ -65,7 +65,7 @@ class Group:
 
     def join(self, limit_s: float = LIMIT_S, **options: int) -> Client:
         client, request = Client(self.cluster), subscribe(10)
-        request.subscribe.MergeFrom(pb.Subscription(max_processing_ms=int(limit_s * 1000), **options))  # type: ignore[arg-type]
+        request.subscribe.MergeFrom(pb.Subscription(max_processing_ms=int(limit_s * 1000), **options))
         client.say(request)
         self.streams.append(self._tasks.create_task(self._serve(client)))
         return client

@@ -130,7 +130,6 @@ def test_a_half_closed_stream_gets_records_while_its_group_has_no_coordinator() 
         await Publisher(cluster, journal, "a").publish("a", 1)
         image = cluster.brokers()[0].image
         coordinator = image.partition(OFFSETS_TOPIC, 0)
-        assert coordinator is not None
         await CutLinks(cluster, both_ways(coordinator.leader, cluster.ids)).inject()
         (asked, *_) = (each for each in cluster.brokers() if each.node_id != coordinator.leader)
         found = await look_on(cluster, journal, asked)

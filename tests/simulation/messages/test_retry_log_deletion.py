@@ -420,7 +420,7 @@ async def test_a_failed_record_survives_a_deletion_with_faults(seed: int) -> Non
         cluster, rng = lab.cluster, lab.cluster.stream("faults")
         await lab.run_app()
         # The group is deleted when the call returns, and its retry log some milliseconds later.
-        await cluster.node(lab.coordinator).broker.groups.delete(THIS_BROKER, GROUP)  # type: ignore[union-attr]
+        await cluster.node(lab.coordinator).broker.groups.delete(THIS_BROKER, GROUP)
 
         async def disturb() -> None:
             await asyncio.sleep(rng.expovariate(50))

@@ -226,7 +226,6 @@ async def test_a_listing_reads_no_object_and_the_manifests_of_a_repaired_chain_o
         cluster.stores.requests.clear()
         listings = cluster.broker.object_storage.runtime.restore_points._listings
         listing = await listings.list_store(URL, [cluster.broker.image])
-        assert listing is not None
         assert not listing.has_losses
         assert cluster.stores.requests == {"list": 2}, "the objects, and the notes of losses"
 

@@ -338,7 +338,6 @@ async def test_a_principal_cannot_use_up_a_limit_and_everybody_learns_of_the_ref
         (warning,) = (await check_cluster(bootstrap(cluster), 30)).warnings
         assert re.search(r"User:greedy.*`ottla groups delete`", warning)
         assignment = (await join("User:modest", "other")).assignment
-        assert assignment is not None
         assert assignment.topic_partitions
         async with Admin(bootstrap(cluster)) as admin:
             for group_id in ("first", "second", "third")[: 3 if "STATES" in limit else 2]:

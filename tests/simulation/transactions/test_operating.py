@@ -187,7 +187,6 @@ async def test_a_denied_transactional_id_is_neither_shown_nor_hanging() -> None:
             ):
                 await node.set_acls(acls)
                 transaction = (await survey(admin, "billing", 0)).partitions[0].waits_for
-                assert transaction is not None
                 assert (transaction.transactional_id, transaction.producer_id >= 0) == (name, shows_producer)
                 assert not transaction.hanging
                 assert await admin.hanging_transactions() == []

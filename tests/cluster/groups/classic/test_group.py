@@ -23,7 +23,7 @@ def test_a_single_member_leads_reads_everything_and_is_kept_in_the_log() -> None
     assert generation == 1
     assert member.startswith("a-")
     assert lab.answers[lab.heartbeat(member, generation)].error_code == 0
-    assert [each.member_id for each in lab.log[-1].value.members] == [member]  # type: ignore[union-attr]
+    assert [each.member_id for each in lab.log[-1].value.members] == [member]
 
 
 def test_a_new_member_is_told_its_id_first_and_joins_with_it() -> None:
@@ -189,8 +189,7 @@ def test_the_last_one_to_leave_leaves_an_empty_group_in_the_log() -> None:
     lab.leave(only)
     assert lab.state == ClassicGroupState.EMPTY.value
     value = lab.log[-1].value
-    assert value is not None
-    assert value.members == ()  # type: ignore[union-attr]
+    assert value.members == ()
 
 
 def test_a_leave_by_an_unknown_member_is_rejected() -> None:

@@ -377,7 +377,7 @@ def test_invalid_requests_are_rejected(wrong: dict[str, object]) -> None:
         "subscribed_topic_names": ("t",),
     }
     with pytest.raises(InvalidGroupRequestError):
-        harness.beat(**(fields | wrong))  # type: ignore[arg-type]
+        harness.beat(**(fields | wrong))
     assert G not in harness.coordinator.groups.consumer.groups
 
 

@@ -157,7 +157,6 @@ def test_admins_can_list_and_describe_groups() -> None:
     harness = Harness()
     harness.join("m1", server_assignor="range")
     view = describe_consumer_group(harness.coordinator, G, "uniform")
-    assert view is not None
     assert (view.state, view.epoch, view.assignment_epoch, view.assignor) == ("Stable", 1, 1, "range")
     ((member, target),) = view.members
     assert (member.member_id, member.assigned, target) == ("m1", all_of(t=3), all_of(t=3))

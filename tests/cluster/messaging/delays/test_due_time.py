@@ -12,7 +12,7 @@ NOW_MS = 1_700_000_000_000
 
 
 def due(**when: object) -> DueTime | None:
-    return due_of(pb.PublishRequest(**when), NOW_MS)  # type: ignore[arg-type]
+    return due_of(pb.PublishRequest(**when), NOW_MS)
 
 
 def at(ms: int, nanos: int = 0) -> Timestamp:

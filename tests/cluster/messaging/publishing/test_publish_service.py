@@ -63,7 +63,6 @@ async def test_nothing_is_appended_after_a_request_that_must_be_retried() -> Non
     leader = PublishLeader(ProduceService(Served(find), SetClock(), TrafficCounters()), Mock(), Pace())
     first = await leader.handle_rpc(sent("one", "two"))
     assert first.offsets == []
-    assert first.refusal is not None
     assert (first.refusal.code, first.refusal.retriable) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, True)
     assert values_of(partition.log) == []
 
@@ -78,7 +77,6 @@ async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     partition.on_append.add(lambda: flush(partition))
     assert await leader.handle_rpc(first) == await leader.handle_rpc(first) == CommittedBatches([0])
     refused = (await leader.handle_rpc(other)).refusal
-    assert refused is not None
     assert (refused.code, refused.retriable) == (ErrorCode.INVALID_RECORD, False)
     assert "its own id" in refused.message
     assert values_of(partition.log) == [b"one"]
@@ -125,7 +123,6 @@ async def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
     leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock(), TrafficCounters()), Mock(), Pace())
     found = await leader.handle_rpc(sent("one", "two"))
     assert found.offsets == []
-    assert found.refusal is not None
     assert found.refusal.retriable
 
 
@@ -138,7 +135,6 @@ async def test_a_slow_leader_stops_at_the_timeout_and_reports_its_progress(monke
     await leader.handle_rpc(sent("a"))
     committed = await leader.handle_rpc(sent("a", "b", "c", "d"))
     assert committed.offsets == [0]
-    assert committed.refusal is not None
     assert committed.refusal.retriable
     assert (await leader.handle_rpc(sent("b", "c", "d"))).offsets == [1, 2]
     assert await leader.handle_rpc(sent("d")) == CommittedBatches([3])
@@ -218,7 +214,6 @@ async def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at
     assert await leader.handle_rpc(sent("second")) == CommittedBatches([1])
     assert loop.time() - began_s < 3 * COMMIT_S
     refusal = (await never).refusal
-    assert refusal is not None
     assert (refusal.code, refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
 
 

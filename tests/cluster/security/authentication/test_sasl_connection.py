@@ -37,7 +37,7 @@ async def test_no_request_reaches_a_handler_before_the_login() -> None:
             reached.append(header.api_key)
             return [b"served"]
 
-        lab.dispatcher.serve = serve  # type: ignore[method-assign,assignment]
+        lab.dispatcher.serve = serve
         free = {ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE, ApiKey.API_VERSIONS}
         for key in sorted(MESSAGES.keys() - free):
             for after_handshake in (False, True):

@@ -93,13 +93,12 @@ def test_a_fetch_gets_no_records_that_are_appended_after_the_expiry(fetch: str) 
     async def use(listener: KafkaListener) -> None:
         listener.security = without_tls(SecurityProtocol.SASL_PLAINTEXT, QUICK)
         listener.security.authenticator = LoginsLab(QUICK).authenticator
-        listener.dispatcher._flexible |= {ApiKey.SASL_HANDSHAKE: 2, ApiKey.SASL_AUTHENTICATE: 2}  # type: ignore[attr-defined]
+        listener.dispatcher._flexible |= {ApiKey.SASL_HANDSHAKE: 2, ApiKey.SASL_AUTHENTICATE: 2}
         async with connected(listener) as streams:
             wire, consumer = Wire(*streams), Consumer(*streams)
             await wire.log_in()
             await consumer.poll(1)
             (connection,) = listener._connections
-            assert connection.idle_poll is not None
             connection.idle_poll.wait_s = LONG_S
             if fetch == "after the expiry":
                 expire(listener)

@@ -65,9 +65,9 @@ async def test_acls_are_created_described_and_deleted_as_in_kafka(version: int) 
         anything = {"principal_filter": None, "host_filter": None, "operation": ANY, "permission_type": ANY}
         fields = {"resource_type_filter": 2, "resource_name_filter": "orders", **anything}
         for pattern_type, names in ((MATCH, ["orders", "ord", "*"]), (ANY, ["orders"]), (PREFIXED, [])):
-            found = await node.call(DescribeAclsRequest(pattern_type_filter=pattern_type, **fields), version)  # type: ignore[arg-type]
+            found = await node.call(DescribeAclsRequest(pattern_type_filter=pattern_type, **fields), version)
             assert [(each.resource_name, len(each.acls)) for each in found.resources] == [(it, 1) for it in names]
-        filters = tuple(DeleteAclsFilter(pattern_type_filter=each, **fields) for each in (0, MATCH))  # type: ignore[arg-type]
+        filters = tuple(DeleteAclsFilter(pattern_type_filter=each, **fields) for each in (0, MATCH))
         refused, deleted = (await node.call(DeleteAclsRequest(filters=filters), version)).filter_results
         assert (refused.error_code, len(deleted.matching_acls)) == (ErrorCode.INVALID_REQUEST, 3)
         assert [each.name for each in node.broker.image.acls] == ["kafka-cluster", "other"]

@@ -91,7 +91,7 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(
 ) -> None:
     monkeypatch.setattr(grpc_proxy, "HAS_ABSTRACT_SOCKETS", is_abstract)
     other, trusted = new_certificates(tmp_path / "other"), certs.ca.read_bytes()
-    sessions = ssl_session_cache_lru(8)  # type: ignore[no-untyped-call]
+    sessions = ssl_session_cache_lru(8)
 
     async def ask(proxy: GrpcProxy, ca: bytes, pem: bytes | None) -> str:
         async with channel_to(proxy, ca, pem, ("grpc.ssl_session_cache", sessions)) as channel:

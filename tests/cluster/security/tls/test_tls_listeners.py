@@ -240,7 +240,6 @@ def test_a_known_certificate_is_refused_once_it_has_expired(
     certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tls, anna = secured(certs, "KAFKA", REQUIRED).tls, certificate_in(certs.create_client("anna"))
-    assert tls is not None
     expires_s = tls.client_of(anna).expires_s
     monkeypatch.setattr(listener_tls, "real_time", SimpleNamespace(time=lambda: expires_s + 1))
     with pytest.raises(CertificateError, match="User:anna has expired"):
@@ -249,7 +248,6 @@ def test_a_known_certificate_is_refused_once_it_has_expired(
 
 def test_a_kafka_connection_ends_when_its_certificate_expires(certs: CertificateFolder) -> None:
     security, anna = secured(certs, "KAFKA", REQUIRED), certs.create_client("anna")
-    assert security.tls is not None
     expires_ms = int(security.tls.client_of(certificate_in(anna)).expires_s * 1000)
 
     async def run() -> None:
@@ -314,7 +312,6 @@ def test_handshakes_pause_after_their_share_of_the_event_loop_and_addresses_take
 
 def test_a_refused_handshake_keeps_little_of_its_data(certs: CertificateFolder) -> None:
     security = secured(certs, "KAFKA")
-    assert security.tls is not None
     acceptor = security.tls._acceptor
 
     async def run() -> None:

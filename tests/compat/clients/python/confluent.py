@@ -13,7 +13,7 @@ from confluent_kafka import (
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec, ResourceType  # type: ignore[attr-defined]
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec, ResourceType
 from confluent_kafka.cimpl import NewTopic
 
 from tests.compat.clients.python.checks import (
@@ -205,9 +205,9 @@ class Program:
         self.send(topic, records())
         where = TopicPartition(topic, 0)
         for spec, offset in (
-            (OffsetSpec.earliest(), 0),  # type: ignore[no-untyped-call]
-            (OffsetSpec.latest(), 200),  # type: ignore[no-untyped-call]
-            (OffsetSpec.max_timestamp(), 199),  # type: ignore[no-untyped-call]
+            (OffsetSpec.earliest(), 0),
+            (OffsetSpec.latest(), 200),
+            (OffsetSpec.max_timestamp(), 199),
             (OffsetSpec.for_timestamp(FIRST_MS + STEP_MS), 1),
         ):
             found = self.admin.list_offsets({where: spec})[where].result(LIMIT_S)

@@ -120,7 +120,7 @@ class Program:
 
                 await broker.start()
                 await self.publish(broker, topic, records(100))
-                consumer = broker.subscribers[0].consumer  # type: ignore[attr-defined]
+                consumer = broker.subscribers[0].consumer
                 yield lambda: len(consumer.assignment())
 
         async with member() as first:

@@ -18,7 +18,7 @@ from confluent_kafka import (
     ShareConsumer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-defined]
+from confluent_kafka.admin import AdminClient, OffsetSpec
 from confluent_kafka.cimpl import NewTopic
 
 ERRORS = KafkaException, aiokafka.errors.KafkaError, TimeoutError
@@ -96,7 +96,7 @@ class Librdkafka:
             nonlocal admin
             try:
                 admin.create_topics([NewTopic(name, 1, 2)])[name].result()
-                query = {partition: OffsetSpec.latest()}  # type: ignore[no-untyped-call]
+                query = {partition: OffsetSpec.latest()}
                 if (end := admin.list_offsets(query)[partition].result().offset) >= 0:
                     return int(end)
                 raise KafkaException(f"the end offset is {end}")
