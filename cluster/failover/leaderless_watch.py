@@ -38,6 +38,7 @@ from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.leader_election import Outcome
 from ottla.kraft.metadata.log_comparison import (
+    Awaited,
     LeaderlessPartition,
     Logs,
     Wait,
@@ -57,7 +58,9 @@ log = get_logger("controller")
 MIN_PAUSE_S = 0.02
 """The shortest time between two searches for such partitions: each one visits all partitions."""
 MAX_PAUSE_S = 0.5
-"""The longest time between two searches while a partition has no leader. One that gets it sooner is not logged."""
+"""The longest time between two searches while a partition has no leader."""
+QUIET_S = 10.0
+"""The nodes of a cluster that starts arrive one by one, so a shorter wait for them is not logged."""
 ANSWER_S = 1.0
 """How long a node may take to answer. One that is later counts as silent in this round."""
 EPOCH_ENDS_MAX = 16
@@ -246,7 +249,8 @@ class LeaderlessWatch:
             state.candidate_since_s = now_s
         waited_s = 0 if state.candidate_since_s is None else now_s - state.candidate_since_s
         wait = find_wait(partition, logs, silent, waited_s * 1000, wait_ms)
-        if wait is not None and wait != state.logged and now_s - state.since_s >= MAX_PAUSE_S:
+        quiet_s = MAX_PAUSE_S if wait and wait.awaited is Awaited.OPERATOR else QUIET_S
+        if wait is not None and wait != state.logged and now_s - state.since_s >= quiet_s:
             state.logged = wait
             event = f"no leader: waiting for {wait.awaited.value}"
             self._limited_log.write(logging.WARNING, event, partition=partition.name, nodes=list(wait.nodes))

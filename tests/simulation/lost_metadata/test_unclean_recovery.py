@@ -31,7 +31,9 @@ def test_the_longest_log_leads_when_all_replicas_are_back(longest: int) -> None:
             for node in lab.cluster.nodes:
                 if node.node_id != longest:
                     node.start()
-            await asyncio.sleep(20)
+            await asyncio.sleep(8)
+            assert not [line for line in lines if line["event"].startswith("no leader")], "it may be an ordinary start"
+            await asyncio.sleep(12)
             assert lab.leader("orders") == -1
         assert [line["nodes"] for line in lines if line["event"].startswith("no leader: waiting")][-1] == [longest]
         await lab.join(longest)
