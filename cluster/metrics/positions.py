@@ -9,8 +9,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ottla.cluster.replication.next_record import NextRecord
+from ottla.retries import topic_names
 from ottla.retries.core.partition_work import PartitionWork
-from ottla.retries.core.queue_figures import QueueFigures, count_jobs, total_figures
+from ottla.retries.core.queue_figures import QueueFigures, count_jobs, total_figures, with_stored_retries
 
 
 class CommittedPosition(Struct, frozen=True, array_like=True):
@@ -79,10 +80,15 @@ class HostedWork(Struct, frozen=True, array_like=True, gc=False):
     topic: str
     partition: int
     work: PartitionWork
+    is_stored: bool = False
+    """It is instead the report of a retry log's leader, and `topic` is that log."""
 
 
 HostedGroups = dict[str, list[HostedWork]]
-"""The partitions that one node reads, by group. Other nodes may coordinate the groups."""
+"""The partitions that one node reads, by group. Other nodes may coordinate the groups.
+
+The retry logs that it leads are listed by their `group_prefix`, because their names may not tell the group.
+"""
 
 
 class Job(Struct, frozen=True, array_like=True):
@@ -115,10 +121,23 @@ def with_hosted_work(
     group: str, positions: Sequence[PositionState], nodes: Iterable[HostedGroups]
 ) -> list[PositionState]:
     """Return a group's positions with the reports of their owners, which know more than the last commits."""
-    hosted = {(each.topic, each.partition): each.work for node in nodes for each in node.get(group, ())}
-    if not hosted:
-        return list(positions)
-    return [replace(at, work=hosted.get((at.topic, at.partition), at.work)) for at in positions]
+    prefix = topic_names.group_prefix(group)
+    hosted = {
+        (each.topic, each.partition, each.is_stored): each.work
+        for node in nodes
+        for name in (group, prefix)
+        for each in node.get(name, ())
+        if each.is_stored == (name == prefix)
+    }
+
+    def current(at: PositionState) -> PartitionWork | None:
+        work = hosted.get((at.topic, at.partition, False), at.work)
+        if work is None or work.has_owner:
+            return work
+        stored = hosted.get((topic_names.retry_log(group, at.topic), at.partition, True))
+        return work if stored is None else with_stored_retries(work, stored)
+
+    return [replace(at, work=current(at)) for at in positions] if hosted else list(positions)
 
 
 def measure(

@@ -18,6 +18,7 @@ from ottla.cluster.groups.views import described
 from ottla.cluster.metrics.dead_letter_counts import DeadLetterCounts
 from ottla.cluster.metrics.positions import CommittedPosition, HostedGroups, Job, PositionState
 from ottla.cluster.metrics.scrape_times import ScrapeTimes
+from ottla.cluster.metrics.stored_retries import StoredRetries
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.replication.next_record import NextRecord, find_next_record
@@ -179,6 +180,7 @@ class Reporter:
         self.node_id = node_id
         self.scrapes = ScrapeTimes()
         self.dead_letters = DeadLetterCounts(replicas)
+        self._stored_retries = StoredRetries(replicas, metadata)
         self._queues = queues
         self._clock = clock
         self._replicas = replicas
@@ -250,7 +252,11 @@ class Reporter:
             entries += 1 if group in share_positions else 2 + len(group) // 100
             earlier = offset_in(earlier_offsets(position.topic, group), position.partition)
             share_positions.setdefault(group, []).append(replace(position, offset_before=earlier))
-        return CollectedGroups(groups, left_out, share_positions, await self._queues.hosted_work(only))
+        hosted = await self._queues.hosted_work(only)
+        room = max(POSITIONS_MAX - sum(map(len, hosted.values())), 0) // 2
+        async for stored in in_slices((await self._stored_retries.stored_work(self._clock.wall_ms(), only))[:room]):
+            hosted.setdefault(f"{stored.topic.partition('.')[0]}.", []).append(stored)
+        return CollectedGroups(groups, left_out, share_positions, hosted)
 
     async def share_positions(self, only: str | None = None) -> AsyncIterator[tuple[str, PositionState]]:
         """Yield the group and the position of each snapshot that this node stores for an existing topic."""

@@ -64,6 +64,8 @@ def _no_members(group: GroupDescription) -> Iterable[str]:
             f"The group has no members{since}, and its lag is {counted(group.lag, 'record')}. Start a "
             f"{'share consumer' if group.is_share else 'consumer'} with group id {group.group_id}."
         )
+    elif group.queue is not None and (ready := group.queue.figures.ready):
+        yield f"The group has no members{since}, and {counted(ready, 'job is', 'jobs are')} ready. Start a worker."
     elif group.known_lag is None:
         yield f"The group has no members{since}, and its lag is unknown."
     else:
@@ -369,7 +371,8 @@ def _idle_members(group: GroupDescription) -> Iterable[str]:
 
 def _at_the_end(group: GroupDescription) -> Iterable[str]:
     known = [partition for partition in group.partitions if partition.lag is not None]
-    if group.queue is not None and (group.queue.figures.in_progress or group.waiting_for_retry):
+    figures = None if group.queue is None else group.queue.figures
+    if figures is not None and (figures.ready or figures.in_progress or figures.retries):
         return
     if group.state == "Stable" and known and len(known) == len(group.partitions) and not group.lag:
         yield "The group has no lag."

@@ -26,7 +26,7 @@ from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.retry_log_records import FROM_SOURCE, RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RecordLocation
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
-from ottla.retries.ports import OffsetCommits, RecordGoneError
+from ottla.retries.ports import DueClock, OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.retries.retry_log import RetryLog
 from ottla.retries.wakeups import Wakeups
@@ -97,6 +97,7 @@ class ActionWriter:
         positions: OffsetCommits,
         limited_log: RecordLogLines,
         changed: Wakeups,
+        clock: DueClock,
     ) -> None:
         """The writer sets `changed` when the engine may have a new call for a handler."""
         self._source, self._topic_id, self._engine, self._buffered, self._health = partition
@@ -105,6 +106,7 @@ class ActionWriter:
         self._positions = positions
         self._limited_log = limited_log
         self._changed = changed
+        self._clock = clock
         self.reasons: dict[int, FailureReason] = {}
         """Why each record was given up, by offset, until its dead letter is written."""
         self._to_write = asyncio.Event()
@@ -291,13 +293,13 @@ class ActionWriter:
     async def _clean(self) -> None:
         """Write what still counts after a new claim, and delete everything before it."""
         engine, retry_log = self._engine, self._retry_log
-        if not await self._positions.commit(engine.position()):
+        if not await self._positions.commit(engine.position(self._clock.now_ms())):
             return
         length = retry_log.length
         # The user who redrove them may not have written this decision yet.
         back = set(engine.redriven_dead_letters)
         await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, sorted(back))
-        await retry_log.renew_claim(engine.position()[0])
+        await retry_log.renew_claim(engine.position(self._clock.now_ms())[0])
         if engine.redriven_dead_letters != back:
             # More dead letters were redriven since. If their records were deleted now, they might be redriven twice.
             return

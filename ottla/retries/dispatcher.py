@@ -157,7 +157,13 @@ class Dispatcher:
         )
         partition = ClaimedPartition(self.source, topic_id, self._engine, self.buffered, self._settings.health)
         self._writer = ActionWriter(
-            partition, self._retry_log, self._dead_letters, self._positions, self.limited_log, self._changed
+            partition,
+            self._retry_log,
+            self._dead_letters,
+            self._positions,
+            self.limited_log,
+            self._changed,
+            self._clock,
         )
         if self._engine.waiting:
             log.info("%s: %d records wait in the retry log", self.source, self._engine.waiting)
@@ -427,7 +433,7 @@ class Dispatcher:
 
     def work(self, in_progress: set[int]) -> PartitionWork:
         """Summarize the unfinished records, given the offsets of those that workers have."""
-        return self._engine.work(in_progress)
+        return self._engine.work(in_progress, self._clock.now_ms())
 
     def running_call(self, offset: int) -> RunningCall:
         """Describe the call of a running record."""
@@ -467,7 +473,7 @@ class Dispatcher:
     @property
     def position(self) -> tuple[int, str]:
         """The offset and metadata to commit."""
-        return self._engine.position()
+        return self._engine.position(self._clock.now_ms())
 
     async def run(self, wake: Callable[[], None], failed: "asyncio.Future[None]") -> None:
         """Write to and watch the retry log, and call `wake` whenever `begin_call` may have a new call.

@@ -991,7 +991,7 @@ class QueueFigures(_message.Message):
     in_progress: _builtins.int
     """Jobs that a worker has."""
     retries: _builtins.int
-    """Jobs that have failed and wait for their next delivery, and those behind them in the retry log."""
+    """Jobs that have failed and whose next delivery is not due yet, and those behind them in the retry log."""
     oldest_job_age_ms: _builtins.int
     """The time since the oldest unfinished job was published; 0 if there is none. It can be too low if retention has
     deleted the original of a retry, or if the record is only in the object store.

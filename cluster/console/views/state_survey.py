@@ -123,8 +123,7 @@ class StateSurvey:
             stored = await join_share_positions(group.group, (answer.state.share_positions for _, answer in answers))
             groups[group.group] = node_id, replace(group, positions=list(stored.values()))
         hosted = [answer.state.hosted for _, answer in answers]
-        async for name in in_slices(sorted({name for node in hosted for name in node} & groups.keys()), 5):
-            node_id, group = groups[name]
+        async for name, (node_id, group) in in_slices(list(groups.items()) if any(hosted) else [], 5):
             groups[name] = node_id, replace(group, positions=with_hosted_work(name, group.positions, hosted))
         behind: dict[CommittedPosition, int] = {}
         async for position in in_slices(position for _, group in groups.values() for position in group.positions):

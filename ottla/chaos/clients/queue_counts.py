@@ -61,6 +61,8 @@ async def _difference(admin: Admin, partitions: list[TopicPartition], group: str
             len(before.held & after.held),
             most - min(before.returned, after.returned),
         ),
+        # The clients ask for no delay, so a job that has come back is ready at once.
+        ("jobs that wait for a retry", figures.retries, 0, 0),
         ("dead letters", queue.dead_letters, 0, 0),
     ):
         if not low <= count <= high:

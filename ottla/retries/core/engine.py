@@ -244,7 +244,7 @@ class RetryEngine:
     def _is_full(self) -> bool:
         return self.waiting >= WAITING_MAX or self._progress.needed >= self._limits.window
 
-    def position(self) -> tuple[int, str]:
+    def position(self, now_ms: int) -> tuple[int, str]:
         """Return the offset to commit, which is the first that is neither finished nor in the retry log, and the
         commit's metadata.
 
@@ -255,13 +255,13 @@ class RetryEngine:
         if self._is_in_app:
             running = self._first_attempts.running | self._records.running
             listed = CALLS_MAX if len(metadata) <= LISTING_BYTES else 0
-            metadata += work_fields(self.work(running), nsmallest(listed, map(self.running_call, running)))
+            metadata += work_fields(self.work(running, now_ms), nsmallest(listed, map(self.running_call, running)))
         elif in_retry_log or self._leased_until_ms:
             oldest = self._records.oldest_retry(offset)
             metadata += work_fields(PartitionWork(offset, 0, in_retry_log, oldest, None, None, self._leased_until_ms))
         return offset, metadata + RetrySummary(in_retry_log, self._scheduler.next_retry_ms, self.is_outage).text()
 
-    def work(self, in_progress: set[int]) -> PartitionWork:
+    def work(self, in_progress: set[int], now_ms: int) -> PartitionWork:
         """Summarize the unfinished records, given the offsets of those that workers have."""
         offset = self._progress.first_unfinished
         return PartitionWork(
@@ -270,7 +270,7 @@ class RetryEngine:
             in_retry_log=self.waiting_for_retry,
             oldest=self._records.oldest_retry(offset),
             in_progress=len(in_progress),
-            retrying=self._records.count_retries(in_progress),
+            retrying=self._records.count_retries(in_progress, now_ms),
         )
 
     def running_call(self, offset: int) -> RunningCall:

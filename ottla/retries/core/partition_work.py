@@ -47,9 +47,11 @@ class PartitionWork(Struct, frozen=True, array_like=True, gc=False):
     """The offset of the first unfinished record, also of one in the retry log. It is `offset` at most."""
     in_progress: int | None = None
     retrying: int | None = None
-    """The records that have failed or are in the retry log, and are not in progress."""
+    """The records whose retry is not due yet, and those behind them in the retry log."""
     leased_until_ms: int = 0
     """The last deadline of the leases that the owner has left to the next one."""
+    has_owner: bool = True
+    """False if nobody reads the partition or has a lease in it."""
 
 
 def work_fields(work: PartitionWork, calls: Iterable[RunningCall] = ()) -> str:

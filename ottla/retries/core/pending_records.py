@@ -3,10 +3,13 @@
 from collections.abc import Iterator, Sequence
 
 from ottla.retries.core.key_queue import IN_MEMORY, IN_RETRY_LOG, KeyQueue, PendingRecord
+from ottla.retries.core.queue_figures import ready_times
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RetryingRecord
 
 NEAR_OFFSETS = 1000
+RETRIES_PER_MS = 100
+"""Each commit asks for the count of retries, which visits them all. So it is reused for 1 ms for each so many."""
 
 
 class PendingRecords:
@@ -21,6 +24,7 @@ class PendingRecords:
         self._retries: set[int] = set()  # The offsets from `note_retry`; a subset of `_records`.
         self._first_retry = 0
         """No offset in `_retries` is lower."""
+        self._counted_ms = self._count = 0
 
     def __len__(self) -> int:
         return len(self._records)
@@ -85,9 +89,14 @@ class PendingRecords:
         self._retries.add(offset)
         self._first_retry = min(self._first_retry, offset)
 
-    def count_retries(self, in_progress: set[int]) -> int:
-        """Return the number of records from `note_retry`, without those in progress."""
-        return len(self._retries) - len(self._retries & in_progress)
+    def count_retries(self, in_progress: set[int], now_ms: int) -> int:
+        """Return how many records from `note_retry` are not in progress, and wait for a retry that is not due yet."""
+        waiting = len(self._retries) - len(self._retries & in_progress)
+        if not self._counted_ms <= now_ms < self._counted_ms + waiting // RETRIES_PER_MS:
+            records = map(self._records.__getitem__, sorted(self._retries - in_progress))
+            times = ready_times((record.queue.name, record.tries.due_ms) for record in records)
+            self._counted_ms, self._count = now_ms, sum(map(now_ms.__lt__, times))
+        return min(self._count, waiting)
 
     def oldest_retry(self, at_most: int) -> int:
         """Return the lowest offset from `note_retry`, or `at_most` if that is lower."""

@@ -171,12 +171,12 @@ def test_a_crash_repeats_no_committed_record() -> None:
     assert len(begun(engine, 0)) == 10
     for offset in (1, 2, 3, 5, 9):
         engine.on_success(offset)
-    committed, metadata = engine.position()
+    committed, metadata = engine.position(0)
     assert committed == 0
     again = RetryEngine(RETRY, RetryLogState(), committed, metadata)
     again.on_fetch(records)
     assert [each.offset for each in begun(again, 0)] == [0, 4, 6, 7, 8]
-    assert again.position() == (committed, metadata)
+    assert again.position(0) == (committed, metadata)
 
 
 def test_only_the_failing_key_waits() -> None:
@@ -185,7 +185,7 @@ def test_only_the_failing_key_waits() -> None:
     assert begun(engine, 0) == [HandlerCall(0, 1, None), HandlerCall(2, 1, None)]
     engine.on_failure(0, Failure(), 0)
     engine.on_success(2)
-    assert engine.position()[0] == 0
+    assert engine.position(0)[0] == 0
     assert begun(engine, 99) == []
     assert begun(engine, 100) == [HandlerCall(0, 2, None)]
     engine.on_failure(0, Failure(), 100)
@@ -193,7 +193,7 @@ def test_only_the_failing_key_waits() -> None:
     assert (first, second) == (StoreForRetry(0, Attempts(2, 300, failed_ms=0, proven=True)), StoreForRetry(1, UNTRIED))
     engine.on_write(first, 7)
     engine.on_write(second, 8)
-    committed, metadata = engine.position()
+    committed, metadata = engine.position(0)
     assert (committed, retry_summary.read(metadata)) == (3, RetrySummary(waiting=2, due_ms=300))
     engine.on_fetch([(3, b"a", 0), (4, b"b", 0)])
     assert begun(engine, 100) == [HandlerCall(4, 1, None)]
@@ -306,11 +306,11 @@ def test_the_position_passes_deleted_records_that_the_last_commit_lists_as_finis
     before.on_fetch([(offset, None, 0) for offset in range(5)])
     for call in begun(before, 0)[1:]:
         before.on_success(call.offset)
-    engine = RetryEngine(RETRY, RetryLogState(), *before.position())
+    engine = RetryEngine(RETRY, RetryLogState(), *before.position(0))
     for offset in (0, 100):
         engine.on_fetch([(offset, None, 0)])
         engine.on_success(*(call.offset for call in begun(engine, 0)))
-    assert engine.position() == (101, encode(101, ()))
+    assert engine.position(0) == (101, encode(101, ()))
 
 
 def test_exact_commits_list_every_finished_record_however_many_are_fetched() -> None:
@@ -322,7 +322,7 @@ def test_exact_commits_list_every_finished_record_however_many_are_fetched() -> 
         if call.offset:
             engine.on_success(call.offset)
             finished.append(call.offset)
-    committed, metadata = engine.position()
+    committed, metadata = engine.position(0)
     assert [span.start for span in decode(committed, metadata)] == finished
 
     for owner in (engine, RetryEngine(RETRY, RetryLogState(), committed, metadata, limits)):

@@ -43,7 +43,7 @@ def test_batches_are_finished_in_one_step() -> None:
         assert engine.begin_batch(0) == offsets
         assert not engine.begin_batch(0)
         engine.on_batch_success(offsets)
-        assert engine.position() == (offsets.stop, f"ottla1:{offsets.stop}:")
+        assert engine.position(0) == (offsets.stop, f"ottla1:{offsets.stop}:")
 
 
 def test_a_batch_that_was_moved_to_the_queues_meanwhile_is_finished() -> None:

@@ -123,7 +123,7 @@ class Owner:
         elif choice < 0.94 and not self.appending and len(world.log) - world.log_start > CLEAN_FROM:
             self._clean()
         elif choice > 0.95:
-            world.commit(self.generation, engine.position())
+            world.commit(self.generation, engine.position(0))
 
     def _fetch(self, count: int) -> None:
         count = min(count, self.engine.room)
@@ -227,7 +227,7 @@ class Owner:
         """Rewrite the retry log and drop its old records. Another worker may claim the partition meanwhile."""
         world, engine = self.world, self.engine
         self._look()
-        position = engine.position()
+        position = engine.position(0)
         if not world.commit(self.generation, position):
             return
         world.settled |= engine.redriven_dead_letters
@@ -419,7 +419,7 @@ class World:
             del self.owners[:-1]
             self._step()
             engine = self.owners[-1].engine
-            self.commit(self.generation, engine.position())
+            self.commit(self.generation, engine.position(0))
             if self.committed[0] < len(self.source) or engine.waiting:
                 continue
             if len(self.skipped.union(effect.offset for effect in self.effects)) == len(self.source):

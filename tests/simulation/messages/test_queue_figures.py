@@ -19,13 +19,15 @@ from ottla.client.offset_reset import OffsetResetError
 from ottla.cluster.console.views import state_survey
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
-from ottla.cluster.metrics import exporter_names
+from ottla.cluster.metrics import exporter_names, stored_retries
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.node.node_sampling import observe_broker
 from ottla.retries.core.partition_work import CALLS_MAX
+from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.queues import GROUP, job_queue, next_records
+from tests.simulation.messages.test_deleted_jobs import recreate
 from tests.simulation.messages.test_leases import LONG_MS, change_coordinator, coordinator, until_idle
 from tests.support.callers import ANYBODY
 
@@ -124,12 +126,94 @@ async def test_each_job_is_in_one_count_with_and_without_workers():
         *_, table = top_screen._tables(Mock(nodes=[], busiest_topics=[], slowest_groups=[await views.summary()]))
         assert [str(cell) for column in table.columns[:5] for cell in column.cells] == [GROUP, "2", "1", "2", "1"]
         await asyncio.sleep(4)
-        assert await views.counts() == (2, 1, 2, 1), "a retry that is due still waits"
+        assert await views.counts() == (3, 1, 1, 1), "a retry that is due is ready"
         await queue.ack([held])
         assert sorted(await queue.work(max_wait_ms=1000)) == ["b", "f", "g"]
         await until_idle(queue)
         await queue.publish("h")
         assert await views.figures() == (1, 0, 1, pytest.approx(40, abs=5), 1, 1), "the oldest is in the retry log"
+
+
+async def redrive(queue):
+    async with ottla.DeadLetters(GROUP, bootstrap=connect_clients(queue.cluster)) as dead_letters:
+        assert await dead_letters.redrive(await dead_letters.find()) == 1
+
+
+@pytest.mark.parametrize("has_owner", [True, False])
+async def test_redriven_jobs_and_retries_that_are_due_are_ready(has_owner):
+    async with watched("rejected", "later") as (queue, views):
+        await queue.publish("soon", key="k")
+        rejected, later, soon = await queue.pull(ack_deadline_ms=LONG_MS)
+        await queue.publish("behind", key="k")
+        await queue.nack([rejected], reject=True)
+        await queue.nack([later], delay_ms=3_600_000)
+        await queue.nack([soon], delay_ms=15_000 if has_owner else 50_000)
+        if not has_owner:
+            await until_idle(queue)
+        assert await views.counts() == (0, 0, 3, 1)
+        await redrive(queue)
+        assert await views.counts() == (1, 0, 3, 0)
+        await asyncio.sleep(20)
+        assert await views.counts() == (3, 0, 1, 0)
+        assert has_owner or "3 jobs are ready. Start a worker." in diagnose(await views.described())[0]
+        assert "no lag" not in str(diagnose(await views.described()))
+        assert sorted(await queue.work(max_wait_ms=1000)) == ["behind", "rejected", "soon"]
+
+
+async def test_a_retry_that_waits_for_a_busy_handler_is_ready():
+    release = asyncio.Event()
+    async with watched("fails", "dies") as (queue, views):
+        app = ottla.App(GROUP, bootstrap=connect_clients(queue.cluster))
+
+        @app.listen(TOPIC, concurrency=1)
+        async def handle(job: str) -> None:
+            if job != "slow":
+                raise ottla.RetryLater("20s") if job == "fails" else ottla.DeadLetter("no")
+            await release.wait()
+
+        await queue.publish("slow")
+        async with app:
+            await asyncio.sleep(5)
+            assert await views.counts() == (0, 1, 1, 1)
+            await redrive(queue)
+            await asyncio.sleep(20)
+            assert await views.counts() == (2, 1, 0, 0)
+            release.set()
+
+
+async def test_a_long_retry_log_is_counted_in_steps_and_only_when_it_rests(monkeypatch):
+    replays = []
+    monkeypatch.setattr(stored_retries, "BYTES_PER_REPORT", 1)
+    monkeypatch.setattr(stored_retries, "READ_BYTES", 1)
+    monkeypatch.setattr(stored_retries, "RetryLogState", lambda: replays.append(1) or RetryLogState())
+    async with watched(*"abc") as (queue, views):
+        for _ in range(3):
+            await queue.nack(await queue.pull(max_records=1), delay_ms=3_600_000)
+            await views.counts()
+        assert not replays
+        await until_idle(queue)
+        seen = [(await views.described()).queue.figures.retries for _ in range(20)]
+        assert (set(seen) - {None}, seen[-1], len(replays)) == ({3}, 3, 1)
+
+
+@pytest.mark.parametrize("has_owner", [True, False])
+async def test_the_jobs_of_a_deleted_topic_do_not_count_in_the_new_one(has_owner):
+    async with watched(*"abcde") as (queue, views):
+        done, retried, _ = await queue.pull(max_records=3, ack_deadline_ms=LONG_MS if has_owner else 1000)
+        await queue.ack([done])
+        await queue.nack([retried], delay_ms=3_600_000)
+        if not has_owner:
+            await until_idle(queue)
+        await recreate(queue)
+        await queue.publish("new")
+        for _ in range(5):
+            group = await views.described()
+            ready, in_progress, retries, _ = astuple(group.queue.figures) if group.queue else [None] * 4
+            assert (ready or 1, in_progress or 0, retries or 0) == (1, 0, 0)
+            assert ready != 0
+            assert not (group.queue and group.queue.jobs)
+            assert {partition.lag for partition in group.partitions} <= {None, 1}
+            await asyncio.sleep(1)
 
 
 async def test_the_list_has_the_oldest_jobs_of_a_stream():

@@ -7,7 +7,7 @@ const BEHIND_MS = 60_000;
 const STATUSES = [
   ["Stuck", "critical", (group) => group.stuck && group.members > 0],
   ["Handlers failing", "critical", (group) => group.is_outage && group.members > 0],
-  ["No members", "warning", (group) => !group.members && (group.lag > 0 || group.retries > 0)],
+  ["No members", "warning", (group) => !group.members && (group.lag > 0 || group.retries > 0 || group.queue?.ready > 0)],
   ["Open transaction", "warning", (group) => group.waits_for_transaction],
   ["Falling behind", "warning", (group) => group.trend === "rising" && group.lag > 0],
   ["Rebalancing", "accent", (group) => group.members > 0 && group.state !== "Stable"],
