@@ -182,7 +182,7 @@ class QuorumController:
         """Waits until no node runs, or has a lease, that does not support the lowest metadata level."""
         self.registering: list[int] = []
         """The nodes whose registrations wait until no partition relies on their previous processes."""
-        self.bootstrap = Bootstrap()
+        self.bootstrap, self.findings = Bootstrap(), b""
         """The first request in a new cluster."""
         self._node_id = driver.node_id
         self._controller = controller
@@ -335,8 +335,7 @@ class QuorumController:
             log.info("cluster formed", cluster_id=self._metadata.image.cluster_id)
         if self._has_old_level:
             # Nothing else is proposed first: the records of this release need that level.
-            await self._handle(UpdateMetadataLevel(level=records.MIN_METADATA_LEVEL))
-            log.info("metadata level raised", metadata_level=records.MIN_METADATA_LEVEL)
+            await self._handle(UpdateMetadataLevel(level=records.MIN_METADATA_LEVEL, findings=self.findings))
         log.info("controller is active", node=self._node_id, offset=self._metadata.image.offset)
 
     @property
@@ -503,6 +502,8 @@ class QuorumController:
         if not result.records:
             return ControllerAnswer(self._required_offset(request, pending), result.reply)
         await self._applied(self._propose(pending, result.records, offset))
+        if isinstance(request, UpdateMetadataLevel):
+            log.info("metadata level raised", previous_level=pending.metadata_level, metadata_level=request.level)
         return ControllerAnswer(offset, result.reply)
 
     def _required_offset(self, request: Request, pending: MetadataImage) -> int:

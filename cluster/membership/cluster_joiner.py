@@ -49,6 +49,7 @@ class Identity(NamedTuple):
     """The addresses in controller.quorum.voters, by node id."""
     votes: bool
     """Whether this node should be a voter."""
+    findings: bytes = b""
 
 
 class ClusterJoiner:
@@ -104,6 +105,7 @@ class ClusterJoiner:
             leader_address="" if leader is None else self._addresses().get(leader, ""),
             recoveries=node.membership.recoveries,
             min_metadata_level=MIN_METADATA_LEVEL,
+            findings=self._identity.findings,
         )
 
     def dialled_from(self, node_id: int, address: str) -> None:

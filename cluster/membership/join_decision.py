@@ -30,6 +30,7 @@ class NodeIntroduction(Struct, frozen=True):
     """How often its cluster was recovered without a majority."""
     min_metadata_level: int = 1
     """The lowest level at which its release runs."""
+    findings: bytes = b""
 
 
 class FormCluster(NamedTuple):

@@ -244,6 +244,7 @@ class Broker:
             ),
         )
         self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)
+        self.controller.findings = environment.findings
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
 
     def _make_membership(self, store: RaftStore, address: str) -> None:
@@ -256,6 +257,7 @@ class Broker:
                 address,
                 self.voters,
                 votes="controller" in config.process_roles and self.node_id in self.voters,
+                findings=self.environment.findings,
             ),
             self.driver,
             self.links,

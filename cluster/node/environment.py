@@ -24,3 +24,5 @@ class BrokerEnvironment(NamedTuple):
     """Replaces real buckets and folders."""
     recovery_cost_max: int = RECOVERY_COST_MAX
     """The simulator lowers it, because its logs are too small to need checkpoints."""
+    findings: bytes = b""
+    """What the logs of an old cluster say: see `ottla.migrations.findings`."""

@@ -158,10 +158,12 @@ class Node:
     ) -> None:
         if old := find_old_directory(environment.disk):
             voters = parse_voters(self._config.controller_quorum_voters)
-            waiting = migrate(environment.disk, old, self._config.node_id, voters, network.grpc)
+            migration = migrate(environment.disk, old, self._config.node_id, voters, network.grpc)
+            waiting = asyncio.get_running_loop().create_task(migration)
             await run_until_first_ends(waiting, self._signalled.wait(), self._stop_requested.wait())
             if self._signalled.is_set() or self._stop_requested.is_set():
                 return
+            environment = environment._replace(findings=waiting.result())
         broker = self.broker = await Broker.open(self._config, environment, endpoints)
         self.security.enforce_quotas(AddressQuotas(broker.metadata, broker.clock))
         http.opened(broker, environment.disk, node_listeners.kafka, self._host)

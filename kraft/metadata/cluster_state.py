@@ -83,7 +83,7 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
         draft.emit(FeatureLevel(metadata_level=request.level))
     if current < MIN_METADATA_LEVEL <= request.level:
         snapshot = records.encode(snapshot_records(draft.image), current)
-        for record in records.decode(records_for_raise(snapshot, draft.static, topic_names)):
+        for record in records.decode(records_for_raise(snapshot, draft.static, topic_names, request.findings)):
             draft.emit(record)
     return draft.result(MetadataLevelUpdated(level=request.level))
 

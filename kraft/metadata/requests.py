@@ -357,6 +357,7 @@ class UpdateMetadataLevel(_Request, frozen=True, tag="metadata_level"):
     """Raises the metadata level permanently. Reply: MetadataLevelUpdated."""
 
     level: int
+    findings: bytes = b""
 
 
 class ReadIndex(_Request, frozen=True, tag="read_index"):

@@ -19,6 +19,7 @@ from ottla.client.records import TopicPartition
 from ottla.common.commands import command_line
 from ottla.common.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode
+from ottla.migrations.group_topics import schedule_topic
 from ottla.retries import topic_names
 from ottla.retries.outage import Outage, is_outage, through_outages
 
@@ -71,7 +72,7 @@ class GroupWorker:
             if isinstance(topic, str):
                 subscriptions_of(topic, subscriptions)
         self._group = group
-        self._subscriptions = subscriptions
+        self._subscriptions = subscriptions = list(subscriptions)
         self._cluster = cluster
         self._memory = memory
         self._largest = 64 << 10
@@ -164,9 +165,11 @@ class GroupWorker:
         steps = [subscription.settings.step for subscription in self._subscriptions]
         if None in steps:
             await self._cluster.make_topic(self.partitions.dead_letters.topic, None)
-        for schedule in (subscription.settings.schedule for subscription in self._subscriptions):
-            if schedule is not None:
-                await self._cluster.make_topic(topic_names.schedule(self._group, schedule.name), None)
+        for index, subscription in enumerate(self._subscriptions):
+            if (schedule := subscription.settings.schedule) is not None:
+                topic = await schedule_topic(self._group, schedule.name, topic_names, self._cluster.logs)
+                self._subscriptions[index] = subscription._replace(topics=[topic])
+                await self._cluster.make_topic(topic, None)
         for step in steps:
             if step is not None:
                 for suffix in (*step.retry.suffixes[1:], step.retry.dlt_topic_suffix):

@@ -48,7 +48,7 @@ async def shielded(future: asyncio.Future[T]) -> T:
     return future.result()
 
 
-async def run_until_first_ends(*work: Coroutine[Any, Any, object] | asyncio.Future[None]) -> None:
+async def run_until_first_ends(*work: Coroutine[Any, Any, object] | asyncio.Future[Any]) -> None:
     """Run all at once until one returns or fails; then cancel the others and wait for them.
 
     Raises the error of the coroutine that failed first, and nothing if one has returned.

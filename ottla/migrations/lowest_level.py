@@ -43,6 +43,10 @@ class Introduction(Protocol):
     def leader_id(self) -> int:
         """-1 if it knows no leader."""
 
+    @property
+    def findings(self) -> bytes:
+        """See `ottla.migrations.findings`."""
+
 
 class Registration(Protocol):
     """What the metadata says about a broker."""
@@ -112,16 +116,6 @@ class WaitingService(NamedTuple):
         """End the stream at once."""
 
 
-async def wait_for_voters(node_id: int, voters: Collection[int], batches: Sequence[bytes], ask: AskMembers) -> None:
-    """Wait until a node may open the directory whose metadata log has these voters and batches."""
-
-    async def obstacle() -> str:
-        return opening_obstacle(node_id, voters, await ask())
-
-    level = level_of(batches[-1])
-    await _wait(f"the data directory is at metadata level {level}, and stays unchanged for now", obstacle)
-
-
 async def outlast_older_nodes(brokers: Iterable[Registration], ask_members: AskMembers, session_s: float) -> None:
     """Wait until a controller that was just elected may raise the level. It renews no lease meanwhile."""
     if all(broker.max_metadata_level >= LOWEST_LEVEL for broker in brokers):
@@ -133,7 +127,7 @@ async def outlast_older_nodes(brokers: Iterable[Registration], ask_members: AskM
         await asyncio.sleep(session_s)
         return older_nodes_obstacle(await ask_members())
 
-    await _wait("the metadata level cannot be raised yet", obstacle)
+    await wait_without_obstacle("the metadata level cannot be raised yet", obstacle)
 
 
 async def ask_for_lowest_level(read: Callable[[], Awaitable[int]], update: Callable[[int], Awaitable[object]]) -> None:
@@ -141,17 +135,17 @@ async def ask_for_lowest_level(read: Callable[[], Awaitable[int]], update: Calla
 
     async def obstacle() -> str:
         try:
-            if await read() < LOWEST_LEVEL:
+            if (level := await read()) < LOWEST_LEVEL:
                 await update(LOWEST_LEVEL)
-                log.info("metadata level raised", metadata_level=LOWEST_LEVEL)
+                log.info("metadata level raised", previous_level=level, metadata_level=LOWEST_LEVEL)
         except OttlaError as error:
             return str(error)
         return ""
 
-    await _wait(f"this release needs metadata level {LOWEST_LEVEL}", obstacle)
+    await wait_without_obstacle(f"this release needs metadata level {LOWEST_LEVEL}", obstacle)
 
 
-async def _wait(state: str, find_obstacle: Callable[[], Awaitable[str]]) -> None:
+async def wait_without_obstacle(state: str, find_obstacle: Callable[[], Awaitable[str]]) -> None:
     """Wait until there is no obstacle. Log each new one, and repeat it periodically."""
     loop = asyncio.get_running_loop()
     logged, logged_s = "", 0.0

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from ottla.migrations.findings import merged
 from ottla.migrations.group_topics import TopicNames, new_topic_names
 from ottla.migrations.old_metadata import TOPIC_CONFIG, OldMetadata, PlainRecord
 
@@ -16,14 +17,16 @@ _CHAIN_END = 3
 _TIERING_KEYS = {"remote.storage.enable", "local.retention.ms", "local.retention.bytes"}
 
 
-def records_for_raise(snapshot: bytes, static: Mapping[str, str], names: TopicNames) -> bytes:
+def records_for_raise(snapshot: bytes, static: Mapping[str, str], names: TopicNames, findings: bytes) -> bytes:
     """Return the batch that converts the metadata in a snapshot. `static` has the controller's own settings."""
-    old = OldMetadata([snapshot])
+    old, found = OldMetadata([snapshot]), merged([findings])
     records = list(_small_offsets_segments(old, static))
-    for name, new in new_topic_names(old, names).items():
+    for name, new in new_topic_names(old, names, found.groups).items():
         records += (*_renamed_topic(old, name, new), *_copied_acls(old, name, new))
+        if name.endswith(".dead-letters"):
+            records += _copied_acls(old, *(each.removesuffix("dead-letters") + "replies" for each in (name, new)))
     if old.level == 3:
-        records += (*_freed_offsets(old), *_complete_restore_point(old))
+        records += (*_freed_offsets(old, found.local_starts), *_complete_restore_point(old))
     return msgspec.msgpack.encode((old.level, records))
 
 
@@ -57,18 +60,25 @@ def _copied_acls(old: OldMetadata, name: str, new: str) -> Iterator[PlainRecord]
             yield {"kind": "access_control_entry", "acl": acls[-1]}
 
 
-def _freed_offsets(old: OldMetadata) -> Iterator[PlainRecord]:
+def uploaded_logs(old: OldMetadata) -> Iterator[tuple[str, PlainRecord]]:
+    """Yield `topic-partition` and the `remote_log` record of each log of level 3 that has objects."""
+    for topic in old.topic_ids if old.level == 3 else ():
+        records = (record for record in old.records("remote_log", topic) if record["log"].get("chains"))
+        yield from ((f"{topic}-{record['partition']}", record) for record in records)
+
+
+def _freed_offsets(old: OldMetadata, local_starts: Mapping[str, int]) -> Iterator[PlainRecord]:
     """Level 3 did not note which records had left the disks, so the store that has their only copy could be unset.
 
-    All uploaded records count as such if their topic has a setting of tiered storage, even one that turns it off, or if
-    they were restored.
+    The logs on the disks tell it. All uploaded records count as freed if no node has reported their log, if they were
+    restored, or if their topic has a setting of tiered storage: a replica may still have files that it has given up.
     """
-    for topic in old.topic_ids:
-        was_tiered = not _TIERING_KEYS.isdisjoint(old.configs[TOPIC_CONFIG, topic])
-        for record in old.records("remote_log", topic):
-            log = record["log"]
-            if log.get("chains") and (was_tiered or log.get("restored_ms")):
-                yield record | {"log": log | {"freed_offset": log["chains"][-1][_CHAIN_END]}}
+    for name, record in uploaded_logs(old):
+        log, freed_offset = record["log"], record["log"]["chains"][-1][_CHAIN_END]
+        if _TIERING_KEYS.isdisjoint(old.configs[TOPIC_CONFIG, name.rpartition("-")[0]]) and not log.get("restored_ms"):
+            freed_offset = min(freed_offset, local_starts.get(name, freed_offset))
+        if freed_offset > log.get("start_offset", 0):
+            yield record | {"log": log | {"freed_offset": freed_offset}}
 
 
 def _complete_restore_point(old: OldMetadata) -> Iterator[PlainRecord]:

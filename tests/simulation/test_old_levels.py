@@ -1,6 +1,7 @@
 """A cluster below the lowest metadata level is raised, but only when no older release runs any more."""
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -8,13 +9,16 @@ from random import Random
 from unittest.mock import AsyncMock, patch
 
 import pytest
+import structlog
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from ottla.cluster.membership import cluster_joiner
 from ottla.cluster.membership.join_decision import NodeIntroduction
 from ottla.cluster.membership.old_levels import find_old_directory
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata import records
+from ottla.kraft.metadata.requests import UpdateMetadataLevel
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.membership import Member, Membership
@@ -77,11 +81,17 @@ async def old_cluster() -> AsyncIterator[OldCluster]:
 async def test_a_stopped_cluster_raises_itself_and_a_node_that_was_down_follows() -> None:
     async with old_cluster() as cluster:
         await cluster.kill(3)
-        await cluster.upgrade(1, 2)
-        await cluster.until_serving(1, 2)
-        assert cluster.levels() == {SUPPORTED}
-        await cluster.upgrade(3)
-        await cluster.until_serving(3)
+        structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.INFO))
+        with capture_logs() as lines:
+            await cluster.upgrade(1, 2)
+            await cluster.until_serving(1, 2)
+            assert cluster.levels() == {SUPPORTED}
+            await cluster.upgrade(3)
+            await cluster.until_serving(3)
+            for _ in range(2):
+                await cluster.node(3).broker.controller_client.call(UpdateMetadataLevel(level=SUPPORTED + 1), 5)
+    raises = [(line["previous_level"], line["metadata_level"]) for line in lines if "level raised" in line["event"]]
+    assert raises == [(OLD, SUPPORTED), (SUPPORTED, SUPPORTED + 1)]
 
 
 async def test_the_level_stays_while_an_older_node_answers() -> None:

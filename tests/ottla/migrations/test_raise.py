@@ -1,7 +1,8 @@
 """What the raise to the lowest level changes in the metadata, and in the directory of each node."""
 
+import asyncio
 import hashlib
-from functools import partial
+import re
 from itertools import count
 from random import Random
 from uuid import UUID
@@ -9,6 +10,7 @@ from uuid import UUID
 import msgspec
 import pytest
 
+from ottla.cluster.membership.join_decision import NodeIntroduction
 from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourceKind, ResourcePattern
 from ottla.kraft.metadata.cluster_state import update_metadata_level
@@ -20,8 +22,10 @@ from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.remote_changes import check_store_is_unused
 from ottla.kraft.metadata.remote_log import ObjectChain, RemoteLog, entry_without_object
 from ottla.kraft.metadata.requests import UpdateMetadataLevel
-from ottla.migrations.data_directory import rename_logs
+from ottla.migrations.findings import Findings, merged
 from ottla.migrations.lowest_level import LOWEST_LEVEL
+from ottla.migrations.old_directory import FINDINGS_WAIT_S, OldDirectory
+from ottla.records.record import BatchBuilder
 from ottla.retries import topic_names
 from ottla.retries.topic_names import dead_letters, retry_log
 from ottla.simulator.disk import SimDisk
@@ -39,12 +43,13 @@ def topic_records(topics):
         yield from (r.Config(resource_type=r.ResourceType.TOPIC, name=name, key=k, value=v) for k, v in configs.items())
 
 
-def raised(level, topics, *more):
+def raised(level, topics, *more, **findings):
     """Return the images before and after the raise."""
     delta = MetadataDelta(EMPTY_IMAGE)
     delta.replay_all([r.FeatureLevel(metadata_level=level), *topic_records(topics), *more])
     draft = Draft(delta.apply(1, 1), Random(1), {}, 2)
-    result = update_metadata_level(draft, UpdateMetadataLevel(level=r.MIN_METADATA_LEVEL))
+    request = UpdateMetadataLevel(level=r.MIN_METADATA_LEVEL, findings=Findings(**findings).encode())
+    result = update_metadata_level(draft, request)
     delta = MetadataDelta(draft.image)
     delta.replay_all(r.decode(r.encode(result.records)))
     return draft.image, delta.apply(2, 1)
@@ -72,14 +77,7 @@ def test_migrations_lead_to_the_lowest_level():
         (2, ["t", "b.t"], {"a.b.t.retry-log": "a--b.t.retry-log", "a.b.dead-letters": "a--b.dead-letters"}),
         (2, ["t"], {"a--b.t.retry-log": "a--b.t.retry-log", "a--b.dead-letters": "a--b.dead-letters"}),
         (2, ["t"], {"g.t.parked": "g.t.parked", "g.t.retry-log": "g.t.retry-log"}),
-        (
-            2,
-            ["t-1"],
-            {
-                hashed("a/b-c.t-1", "a-b-c.t-1") + ".retry-log": retry_log("a/b-c", "t-1"),
-                hashed("a/b-c", "a-b-c") + ".dead-letters": dead_letters("a/b-c"),
-            },
-        ),
+        (2, ["t-20240101"], {"a.b.t-20240101.retry-log": "a--b.t-20240101.retry-log"}),
         (1, ["t"], {"a.b.t.retry-log": "a--b.t.retry-log"}),
     ],
 )
@@ -89,6 +87,39 @@ def test_the_topics_of_a_group_get_todays_names_and_keep_all_else(level, sources
     for before, after in names.items():
         assert new.topics_by_name[after] == msgspec.structs.replace(old.topics_by_name[before], name=after)
         assert new.config(topic_resource(after)) == old.config(topic_resource(before))
+
+
+def old_topics(group, source, ending="retry-log"):
+    """Return today's names by those of the earliest releases."""
+
+    def old(text, ending):
+        name = re.sub(r"[^a-zA-Z0-9._-]", "-", text)
+        return f"{name if name == text and len(name) < 230 else hashed(text, name[: 239 - len(ending)])}.{ending}"
+
+    return {old(f"{group}.{source}", ending): retry_log(group, source), old(group, "dead-letters"): dead_letters(group)}
+
+
+UNCLEAR_GROUPS = ["a--b", "a.b", "c.d--e", "магазин", "бухучёт", "a:b/c", "a/b:c", "team/mail.eu", "long." * 60]
+
+
+@pytest.mark.parametrize(("level", "ending"), [(3, "parked"), (2, "retry-log")])
+@pytest.mark.parametrize("sources", [["t.1"], []], ids=["", "deleted"])
+def test_the_topics_of_any_group_that_was_found_get_todays_names(level, ending, sources):
+    groups = UNCLEAR_GROUPS if sources else UNCLEAR_GROUPS[:-1]
+    names = {old: new for group in groups for old, new in old_topics(group, "t.1", ending).items()}
+    topics = {name: {} for name in sources} | {name: OF_GROUP | {"segment.ms": str(n)} for n, name in enumerate(names)}
+    old, new = raised(level, topics, groups={*groups, "a", "other"})
+    assert new.topics_by_name.keys() == {*sources, *names.values()}
+    for before, after in names.items():
+        assert new.topics_by_name[after].topic_id == old.topics_by_name[before].topic_id
+        assert new.config(topic_resource(after)) == old.config(topic_resource(before))
+
+
+def test_todays_names_and_those_of_an_unknown_group_stay():
+    todays = [name for group in UNCLEAR_GROUPS for name in old_topics(group, "t").values()]
+    topics = dict.fromkeys(["t", *todays, *old_topics("ü", "t")], OF_GROUP)
+    old, new = raised(2, topics, groups=set(UNCLEAR_GROUPS))
+    assert new.topics_by_name == old.topics_by_name
 
 
 @pytest.mark.parametrize("level", [3, 4, 6])
@@ -128,24 +159,29 @@ def test_acls_follow_a_renamed_topic():
         2, {"a.b.dead-letters": OF_GROUP}, *(r.AccessControlEntry(acl=each) for each in followed + others)
     )
     pattern = ResourcePattern(ResourceKind.TOPIC, PatternType.LITERAL, "a--b.dead-letters")
-    assert new.acls == {**old.acls, pattern: dict.fromkeys(each.entry for each in followed)}
+    replies = {pattern._replace(name="a--b.replies"): dict.fromkeys(each.entry for each in followed)}
+    assert new.acls == {**old.acls, pattern: dict.fromkeys(each.entry for each in followed), **replies}
 
 
 @pytest.mark.parametrize(
-    ("level", "configs", "restored_ms", "is_needed"),
+    ("level", "configs", "restored_ms", "starts", "is_needed"),
     [
-        (3, {"remote.storage.enable": "true"}, 0, True),
-        (3, {"remote.storage.enable": "false"}, 0, True),
-        (3, {"local.retention.ms": "5"}, 0, True),
-        (3, {}, 5, True),
-        (3, {}, 0, False),
-        (4, {"remote.storage.enable": "true"}, 0, False),
+        (3, {"remote.storage.enable": "true"}, 0, {"t-0": 0}, True),
+        (3, {"remote.storage.enable": "false"}, 0, {"t-0": 0}, True),
+        (3, {"local.retention.ms": "5"}, 0, {"t-0": 0}, True),
+        (3, {}, 5, {"t-0": 0}, True),
+        (3, {}, 0, {"t-0": 0}, False),
+        (3, {}, 0, {"t-0": 10}, True),
+        (3, {}, 0, {}, True),
+        (4, {"remote.storage.enable": "true"}, 0, {}, False),
     ],
 )
-def test_the_store_stays_needed_for_records_that_may_have_left_the_disks(level, configs, restored_ms, is_needed):
+def test_the_store_stays_needed_for_records_that_may_be_on_no_disk(level, configs, restored_ms, starts, is_needed):
     entry = entry_without_object(range(10))
     log = RemoteLog(chains=(ObjectChain("url", "folder", 0, 10, entry, entry),), restored_ms=restored_ms)
-    _, new = raised(level, {"t": configs}, r.RemoteLogRecord(topic_id=UUID(int=1), partition=0, log=log))
+    _, new = raised(
+        level, {"t": configs}, r.RemoteLogRecord(topic_id=UUID(int=1), partition=0, log=log), local_starts=starts
+    )
     assert new.remote_log(UUID(int=1), 0).has_only_copy == is_needed
     if is_needed:
         with pytest.raises(InvalidConfigError, match="t-0 before offset 10"):
@@ -157,20 +193,54 @@ def test_the_last_restore_point_of_level_3_is_complete():
     assert new.last_restore_point == r.LastRestorePoint(url="url", time_ms=1700, complete_ms=1700)
 
 
+async def with_logs(topics, level, *, seed=1, offsets=(), dead=()):
+    """Return a disk with these logs, and their metadata. The logs have records of some groups."""
+    disk = SimDisk(Random(seed))
+    directory = await LogDirectory.open(disk, node_id=1)
+    logs = [(LogIdentity(name, str(UUID(int=number)), 0), LogConfig()) for number, name in enumerate(topics, 1)]
+    await directory.create_logs(logs, now_ms=0)
+    await directory.close()
+    records = [("__consumer_offsets", b"\0\1\0" + bytes([len(each.encode())]) + each.encode(), []) for each in offsets]
+    for group in dead:
+        *_, topic = old_topics(group, "t")
+        records.append((topic, None, [("kafka_dlt-original-consumer-group", group.encode())]))
+    for topic, key, headers in records:
+        builder = BatchBuilder()
+        builder.append(0, key, b"", headers)
+        (segment,) = (name for name in disk.list(f"{topic}-0") if name.endswith(".log"))
+        disk.open(f"{topic}-0/{segment}").append(builder.build())
+        await disk.sync([disk.open(f"{topic}-0/{segment}")])
+    return disk, [r.encode([record], level) for record in topic_records(topics)]
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize("arrives_s", [0, 60, 1000])
+async def test_a_node_waits_for_the_one_whose_logs_name_a_group(arrives_s):
+    topics = dict.fromkeys(["__consumer_offsets", "t", *old_topics("ü", "t"), *old_topics("я", "t")], OF_GROUP)
+    own, batches = await with_logs(topics, 2, offsets=["plain"], dead=["ü"])
+    other, _ = await with_logs(topics, 2, offsets=["plain", "я"])
+    directory, now_s = OldDirectory(own, 1, batches, topic_names), asyncio.get_running_loop().time
+    findings, began_s = OldDirectory(other, 2, batches, topic_names).findings, now_s()
+
+    async def ask():
+        answer = NodeIntroduction(2, b"", "", False, (), min_metadata_level=LOWEST_LEVEL, findings=findings)
+        return {2: answer} if now_s() >= began_s + arrives_s else {}
+
+    await directory.wait_for_others([1], [2, 3], ask)
+    assert now_s() - began_s == pytest.approx(min(arrives_s, FINDINGS_WAIT_S), abs=1)
+    assert merged([directory.findings]).groups == ({"ü", "я"} if arrives_s < FINDINGS_WAIT_S else {"ü"})
+
+
 class CrashError(Exception):
     pass
 
 
 @pytest.mark.virtual_time
-@pytest.mark.parametrize("seed", range(5))
-@pytest.mark.parametrize("steps", range(6))
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("steps", range(13))
 async def test_the_next_start_completes_the_renaming_of_logs(seed, steps):
-    topics = {"t": {}, "a.b.t.parked": OF_GROUP, "a.b.dead-letters": OF_GROUP}
-    disk, batches = SimDisk(Random(seed)), [r.encode([record], 3) for record in topic_records(topics)]
-    directory = await LogDirectory.open(disk, node_id=1)
-    logs = [(LogIdentity(name, str(UUID(int=number)), 0), LogConfig()) for number, name in enumerate(topics, 1)]
-    await directory.create_logs(logs, now_ms=0)
-    await directory.close()
+    names = {"__consumer_offsets": "__consumer_offsets", "t": "t"} | old_topics("a.b", "t") | old_topics("a--b", "t")
+    disk, batches = await with_logs(dict.fromkeys(names, OF_GROUP), 2, seed=seed, offsets=["a--b"])
     calls = count()
 
     def crashing(function):
@@ -181,21 +251,21 @@ async def test_the_next_start_completes_the_renaming_of_logs(seed, steps):
 
         return call
 
-    read, write = partial(checkpoint.read, disk), partial(checkpoint.write, disk)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(disk, "rename", crashing(disk.rename))
         patch.setattr(disk, "sync_folder", crashing(disk.sync_folder))
+        patch.setattr(checkpoint, "write", crashing(checkpoint.write))
         try:
-            await rename_logs(disk, batches, topic_names, read, crashing(write))
+            await OldDirectory(disk, 1, batches, topic_names).rename_logs()
         except CrashError:
-            assert steps < 5
+            assert steps < 12
     disk.crash()
-    await rename_logs(disk, batches, topic_names, read, write)
+    await OldDirectory(disk, 1, batches, topic_names).rename_logs()
 
     directory = await LogDirectory.open(disk, node_id=1)
     await directory.load(lambda _: LogConfig(), now_ms=0)
     found = {
         UUID(key.topic_id).int: (log.folder, directory.identities[key].folder) for key, log in directory.logs.items()
     }
-    assert found == {1: ("t-0",) * 2, 2: ("a--b.t.retry-log-0",) * 2, 3: ("a--b.dead-letters-0",) * 2}
+    assert found == {number: (f"{name}-0",) * 2 for number, name in enumerate(names.values(), 1)}
     await directory.close()

@@ -11,6 +11,7 @@ import pytest
 
 from ottla.app.app import App
 from ottla.app.schedule_executor import RETAINED_RUNS
+from ottla.retries import topic_names
 from ottla.retries.core.policy import Retry
 from ottla.simulator.loop import simulate
 from tests.ottla.app.harness import Harness, LoopClock, Process
@@ -34,8 +35,9 @@ class Run(NamedTuple):
 class Group:
     """Workers of one group, whose function takes some time."""
 
-    def __init__(self, seed: int = 0, duration_s: float = 0.1) -> None:
-        self.harness = Harness(seed, TOPIC)
+    def __init__(self, seed: int = 0, duration_s: float = 0.1, name: str = "billing") -> None:
+        self.name = name
+        self.harness = Harness(seed, f"{name}.remind.schedule")
         self.duration_s = duration_s
         self.runs: list[Run] = []
         self.workers: list[tuple[Process, App]] = []
@@ -44,7 +46,7 @@ class Group:
 
     async def start(self, interval: str | int = INTERVAL_S, clock: LoopClock | None = None) -> tuple[Process, App]:
         """Start a worker. interval: the schedule's interval in this worker's version of the program."""
-        process, app = Process(self.harness), App("billing", drain_timeout="1h")
+        process, app = Process(self.harness), App(self.name, drain_timeout="1h")
         process.clock = clock or process.clock
 
         @app.every(interval, retry=Retry(attempts=100))
@@ -96,6 +98,24 @@ def test_a_missed_run_happens_once_afterwards() -> None:
 
     simulate(work())
     assert group.due_s == [50, 60]
+
+
+def test_a_schedule_continues_in_the_topic_of_an_early_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    group = Group(name="billing.eu")
+
+    async def work() -> None:
+        with monkeypatch.context() as earlier:
+            earlier.setattr(topic_names, "schedule", lambda name, function: f"{name}.{function}.schedule")
+            await group.start(10)
+            await asyncio.sleep(15)
+            await group.stop()
+        await asyncio.sleep(40)
+        await group.start(10)
+        await asyncio.sleep(10)
+        await group.stop()
+
+    simulate(work())
+    assert group.due_s == [10, 50, 60]
 
 
 def test_a_changed_interval_begins_with_its_deployment() -> None:
