@@ -24,10 +24,7 @@ def find_old_directory(disk: Disk) -> StoreContent | None:
 
 
 async def migrate(disk: Disk, old: StoreContent, node_id: int, listed: dict[int, str], network: PeerNetwork) -> bytes:
-    """Wait until this node may open its directory, prepare it, and return the findings for the raise.
-
-    It listens on `network` meanwhile, and closes that. The `listed` addresses may be newer than the stored ones.
-    """
+    """Run `OldDirectory.prepare`. The `listed` addresses of the voters may be newer than the stored ones."""
     directory = OldDirectory(disk, node_id, old.batches, topic_names)
     addresses = [*listed.items(), *((member.node_id, member.address) for member in old.membership.members)]
     peers = {Peer(*address) for address in addresses if address[0] != node_id}

@@ -3,13 +3,12 @@
 from collections.abc import Iterator, Sequence
 
 from ottla.retries.core.key_queue import IN_MEMORY, IN_RETRY_LOG, KeyQueue, PendingRecord
-from ottla.retries.core.queue_figures import ready_times
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RetryingRecord
 
 NEAR_OFFSETS = 1000
-RETRIES_PER_MS = 100
-"""Each commit asks for the count of retries, which visits them all. So it is reused for 1 ms for each so many."""
+RECORDS_PER_MS = 100
+"""Each commit asks for the count of retries, which visits all records. So it is reused for 1 ms for each so many."""
 
 
 class PendingRecords:
@@ -92,10 +91,16 @@ class PendingRecords:
     def count_retries(self, in_progress: set[int], now_ms: int) -> int:
         """Return how many records from `note_retry` are not in progress, and wait for a retry that is not due yet."""
         waiting = len(self._retries) - len(self._retries & in_progress)
-        if not self._counted_ms <= now_ms < self._counted_ms + waiting // RETRIES_PER_MS:
-            records = map(self._records.__getitem__, sorted(self._retries - in_progress))
-            times = ready_times((record.queue.name, record.tries.due_ms) for record in records)
-            self._counted_ms, self._count = now_ms, sum(map(now_ms.__lt__, times))
+        if waiting and not self._counted_ms <= now_ms < self._counted_ms + len(self._records) // RECORDS_PER_MS:
+            count, retries = 0, self._retries
+            # The rule of `ready_times`, which would block the loop too long for the most records.
+            for queue in self._queues.values():
+                is_delayed = False
+                for record in queue.records:
+                    if record.offset in retries and record.offset not in in_progress:
+                        is_delayed = is_delayed or record.tries.due_ms > now_ms
+                        count += is_delayed
+            self._counted_ms, self._count = now_ms, count
         return min(self._count, waiting)
 
     def oldest_retry(self, at_most: int) -> int:
