@@ -76,7 +76,20 @@ class Member:
             self.refused.append(error.code)
 
 
-class KafkaMember:
+class _PollsInThread:
+    @asynccontextmanager
+    async def running(self):
+        """Poll in a thread."""
+        stop = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(asyncio.to_thread(self._run, stop))
+            try:
+                yield self
+            finally:
+                stop.set()
+
+
+class KafkaMember(_PollsInThread):
     """A librdkafka consumer that reads over the Kafka protocol until it is told to stop."""
 
     def __init__(self, cluster: LocalCluster, group: str, topic: str, **settings: Any) -> None:
@@ -92,17 +105,6 @@ class KafkaMember:
             **settings,
         }
 
-    @asynccontextmanager
-    async def running(self) -> AsyncIterator["KafkaMember"]:
-        """Poll in a thread."""
-        stop = asyncio.Event()
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(asyncio.to_thread(self._run, stop))
-            try:
-                yield self
-            finally:
-                stop.set()
-
     def _run(self, stop: asyncio.Event) -> None:
         consumer = confluent_kafka.Consumer(self._settings)
         consumer.subscribe([self._topic])
@@ -111,15 +113,12 @@ class KafkaMember:
                 message = consumer.poll(0.1)
                 self.partitions = {each.partition for each in consumer.assignment()}
                 if message is not None and message.error() is None:
-                    where = (message.partition(), message.offset())
-                    assert where[0] is not None
-                    assert where[1] is not None
-                    self.read.append((where[0], where[1]))
+                    self.read.append((message.partition(), message.offset()))
         finally:
             consumer.close()
 
 
-class KafkaPythonMember:
+class KafkaPythonMember(_PollsInThread):
     """A kafka-python consumer that reads until it is told to stop."""
 
     def __init__(self, cluster: LocalCluster, group: str, topic: str, *ignored: type[Exception]) -> None:
@@ -137,17 +136,6 @@ class KafkaPythonMember:
             "request_timeout_ms": 60_000,
             "partition_assignment_strategy": [RangePartitionAssignor],
         }
-
-    @asynccontextmanager
-    async def running(self) -> AsyncIterator["KafkaPythonMember"]:
-        """Poll in a thread."""
-        stop = asyncio.Event()
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(asyncio.to_thread(self._run, stop))
-            try:
-                yield self
-            finally:
-                stop.set()
 
     def _run(self, stop: asyncio.Event) -> None:
         consumer = KafkaConsumer(self._topic, **self._settings)

@@ -9,6 +9,7 @@ from ottla.app.handlers.errors import DeadLetter
 from ottla.app.handlers.message import Message
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
 from ottla.retries.ports import NewRecord
+from ottla.simulator.loop import simulate
 from tests.ottla.app.harness import Process
 from tests.ottla.app.workers import Workers
 
@@ -117,3 +118,12 @@ class History(Workers):
                 if record.key is not None and (waits or where not in self.fixed):
                     assert firsts[where] > by_key.get(record.key, -1), f"record {where} overtook its key {record.key!r}"
                     by_key[record.key] = firsts[where]
+
+
+def play_and_check(history, seed):
+    """Run a history in virtual time. A failure names the seed."""
+    try:
+        simulate(history.play())
+        history.check()
+    except AssertionError as error:
+        raise AssertionError(f"seed {seed}: {error}") from error

@@ -16,7 +16,7 @@ from ottla.retries.core.policy import AfterExhaustion
 from ottla.retries.ports import NewRecord
 from ottla.simulator.loop import simulate
 from tests.ottla.app.harness import EXPIRES_S, Process
-from tests.support.app_history import KEYS, LIMIT_S, PARTITIONS, RECORDS, History
+from tests.support.app_history import KEYS, LIMIT_S, PARTITIONS, RECORDS, History, play_and_check
 from tests.support.hostile_headers import NAMES, VALUES
 from tests.support.seeds import seeds
 
@@ -146,12 +146,7 @@ def test_no_record_is_lost(part: int, monkeypatch: pytest.MonkeyPatch, caplog: p
     monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
     caplog.set_level(logging.CRITICAL, "ottla")
     for seed in seeds(HISTORIES)[part::PARTS]:
-        history = OperatedHistory(seed)
-        try:
-            simulate(history.play())
-            history.check()
-        except AssertionError as error:
-            raise AssertionError(f"seed {seed}: {error}") from error
+        play_and_check(OperatedHistory(seed), seed)
 
 
 @pytest.mark.parametrize(

@@ -16,10 +16,10 @@ from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.records.key_partition import partition_for_key
 from ottla.retries import action_writer
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
-from ottla.simulator.loop import simulate
 from tests.ottla.app.harness import Process
 from tests.ottla.app.shop_database import Order, ShopDatabase
 from tests.ottla.app.workers import Workers
+from tests.support.app_history import play_and_check
 from tests.support.seeds import seeds
 
 PARTITIONS, ORDERS = 2, 25
@@ -210,9 +210,4 @@ def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.parametrize("part", range(PARTS))
 def test_each_order_is_charged_once_and_in_order(part: int) -> None:
     for seed in seeds(HISTORIES)[part::PARTS]:
-        history = ShopHistory(seed)
-        try:
-            simulate(history.play())
-            history.check()
-        except AssertionError as error:
-            raise AssertionError(f"seed {seed}: {error}") from error
+        play_and_check(ShopHistory(seed), seed)

@@ -7,8 +7,7 @@ import pytest
 
 from ottla.retries import action_writer
 from ottla.retries.core.policy import AfterExhaustion
-from ottla.simulator.loop import simulate
-from tests.support.app_history import History
+from tests.support.app_history import History, play_and_check
 from tests.support.seeds import seeds
 
 
@@ -23,9 +22,4 @@ def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.parametrize("after", AfterExhaustion)
 def test_workers_keep_the_order_of_keys(after: AfterExhaustion) -> None:
     for seed in seeds(8):
-        history = History(seed, after)
-        try:
-            simulate(history.play())
-            history.check()
-        except AssertionError as error:
-            raise AssertionError(f"seed {seed}: {error}") from error
+        play_and_check(History(seed, after), seed)

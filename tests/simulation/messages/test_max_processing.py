@@ -17,6 +17,7 @@ from ottla.errors import OttlaError
 from ottla.simulator.cluster import SimCluster
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
+from tests.simulation.messages.queues import now_s
 from tests.support.callers import ANYBODY
 from tests.support.dispatchers import any_slot
 from tests.support.listeners import consume_handler
@@ -103,10 +104,6 @@ async def group_with_record() -> AsyncIterator[Group]:
         for stream in group.streams:
             stream.cancel()
     await cluster.stop()
-
-
-def now_s() -> float:
-    return asyncio.get_running_loop().time()
 
 
 async def test_a_silent_client_loses_its_partition_and_learns_why() -> None:
