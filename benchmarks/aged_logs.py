@@ -84,7 +84,7 @@ async def _write(logs: AgedLogs, partition: int) -> None:
             if log.log_end_offset % BATCHES_PER_REPORT == 0:
                 progress(f"  {log.log_end_offset:,} of {logs.end_offset:,} batches")
         # A running node has the same limit for all its partitions together.
-        log.forget_requests_beyond(housekeeping.REQUESTS_MAX // logs.partitions)
+        log.state.producers.requests.forget_beyond(housekeeping.REQUESTS_MAX // logs.partitions)
         await log.close()
 
 

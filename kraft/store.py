@@ -119,7 +119,7 @@ class RaftStore:
         end, synced = self._log.log_end_offset, synced_end.read_offset(self._disk, self._folder)
         if end < synced:
             raise LogDamagedError(
-                f"{self._log.segments[-1].path} ends at entry {end - 1}, but entry {synced - 1} had been synced. "
+                f"{self._log.state.segments[-1].path} ends at entry {end - 1}, but entry {synced - 1} had been synced. "
                 f"{REPLACE_DIRECTORY}. If it is the only remaining node, delete {self._folder}/{synced_end.FILE_NAME} "
                 "to continue without these entries"
             )
@@ -134,8 +134,8 @@ class RaftStore:
             )
         if meta is None or log.local_start_offset == first:
             return
-        if log.log_end_offset < first or log.epoch_at(meta.index) != meta.term:
-            log.truncate_fully_and_start_at(first)
+        if log.log_end_offset < first or log.state.epochs.epoch_at(meta.index) != meta.term:
+            log.state.truncate_fully_and_start_at(first)
 
     async def _remove_leftovers(self, snapshots: Sequence[str]) -> None:
         for name in snapshots[:-1]:
@@ -219,16 +219,16 @@ class RaftStore:
     async def _flush(self) -> None:
         log = self._log
         while log.needs_flush:
-            ticket = log.begin_flush()
+            ticket = log.state.begin_flush()
             try:
                 await self._disk.sync(ticket.files)
             except OSError as error:
-                raise log.fail_flush(ticket, error) from error
+                raise log.state.fail_flush(ticket, error) from error
             except BaseException:
-                log.abandon_flush(ticket)
+                log.state.abandon_flush(ticket)
                 raise
-            log.complete_flush(ticket)
-        self._synced_end.record_offset(log.synced_offset)
+            log.state.complete_flush(ticket)
+        self._synced_end.record_offset(log.state.flush_state.synced_offset)
 
     # Snapshots.
 
@@ -258,7 +258,7 @@ class RaftStore:
             file.close()
             del self._received[snapshot]
         await self._disk.sync_folder(self._folder)
-        self._log.truncate_fully_and_start_at(snapshot.index + 1)
+        self._log.state.truncate_fully_and_start_at(snapshot.index + 1)
         await self._flush()
         await self._keep_later_snapshot(SnapshotFile(self._disk, path))
 
@@ -287,9 +287,9 @@ class RaftStore:
         assert self._snapshot is not None and first_index <= self._snapshot.meta.index + 1, (  # noqa: PT018
             f"the log cannot begin at {first_index} with the snapshot {self.snapshot}"
         )
-        log.advance_local_start(first_index)
+        log.state.advance_local_start(first_index)
         # Retention by time is off, so only segments before the log start are deleted.
-        await log.delete_expired(0, log.local_start_offset)
+        await log.maintenance.delete_expired(0, log.local_start_offset)
 
     async def close(self) -> None:
         """Close all files. Raises OttlaError when the last checkpoint fails."""

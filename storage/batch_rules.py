@@ -108,8 +108,8 @@ def undecodable(error: CorruptBatchError) -> InvalidRecordError:
 
 def _check_header(header: BatchHeader, config: LogConfig) -> None:
     """Check the header on its own."""
-    if header.size > config.max_message_bytes:
-        remedy = ABOVE_MAXIMUM_REMEDY if header.size > MAX_MESSAGE_BYTES else "send smaller batches, or raise it"
+    if (size := header.size) > config.max_message_bytes:
+        remedy = ABOVE_MAXIMUM_REMEDY if size > MAX_MESSAGE_BYTES else "send smaller batches, or raise it"
         raise BatchTooLargeError(
             f"record batch of {header.size} bytes exceeds max.message.bytes={config.max_message_bytes}: {remedy}"
         )
@@ -118,7 +118,7 @@ def _check_header(header: BatchHeader, config: LogConfig) -> None:
         raise InvalidRecordError("control records are written by brokers only")
     if count != header.last_offset_delta + 1 or not count:
         raise InvalidRecordError(f"record batch with {count} records and last offset delta {header.last_offset_delta}")
-    room = header.size - HEADER_BYTES
+    room = size - HEADER_BYTES
     if attributes & COMPRESSION_MASK:
         codec(header.compression)
         room = min(MAX_DECOMPRESSED_BYTES, max(RATIO_FREE_BYTES, RATIO_LIMIT * room)) if room else 0

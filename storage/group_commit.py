@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable
-from itertools import chain
 from time import perf_counter_ns
 
 from ottla.storage.disk import Disk
@@ -68,10 +67,10 @@ class GroupCommit:
         logs, self._dirty = self._dirty, {}
         tickets: dict[PartitionLog, FlushTicket] = {}
         for log in logs:
-            if log.offline is not None:
-                self._on_error(log, log.offline)
-            elif log.needs_flush:
-                tickets[log] = log.begin_flush()
+            if log.needs_flush:
+                tickets[log] = log.state.begin_flush()
+            elif log.state.offline is not None:
+                self._on_error(log, log.state.offline)
             else:
                 # A checkpoint has synced the log in the meantime, without calling `on_flushed`.
                 self._on_flushed(log)
@@ -81,15 +80,15 @@ class GroupCommit:
         if not tickets:
             return
         try:
-            await self._disk.sync(list(chain.from_iterable(ticket.files for ticket in tickets.values())))
+            await self._disk.sync([file for ticket in tickets.values() for file in ticket.files])
         except OSError as error:
             # It is unknown which logs have lost data (Rebello et al., ATC'20).
             for log, ticket in tickets.items():
-                self._on_error(log, log.fail_flush(ticket, error))
+                self._on_error(log, log.state.fail_flush(ticket, error))
             return
         except BaseException:
             for log, ticket in tickets.items():
-                log.abandon_flush(ticket)
+                log.state.abandon_flush(ticket)
             raise
         self.syncs += 1
         for log, ticket in tickets.items():
@@ -97,12 +96,12 @@ class GroupCommit:
 
     def _completed(self, log: PartitionLog, ticket: FlushTicket) -> None:
         try:
-            log.complete_flush(ticket)
+            log.state.complete_flush(ticket)
         except LogOfflineError as error:
             self._on_error(log, error)
             return
-        if log.offline is not None:
-            self._on_error(log, log.offline)
+        if log.state.offline is not None:
+            self._on_error(log, log.state.offline)
             return
         if log.needs_flush:
             self.request(log)

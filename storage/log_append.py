@@ -134,9 +134,17 @@ def _append(
     now_ms: int,
     marker: Marker | None = None,
 ) -> AppendInfo:
+    """Write the offsets, the epoch and, under LogAppendTime, the leader's timestamp into `data`, and append it."""
     stamp_ms = now_ms if log.config.message_timestamp_type == "LogAppendTime" else -1
-    base = log.log_end_offset
-    placed = _place(data, checked, base, leader_epoch, stamp_ms)
+    base = offset = log.log_end_offset
+    placed: list[Placed] = []
+    for position, header in checked:
+        assign(data, position, offset, leader_epoch)
+        if stamp_ms >= 0:
+            set_log_append_time(data, position, stamp_ms)
+        last = offset + header.last_offset_delta
+        placed.append((position, offset, last, stamp_ms if stamp_ms >= 0 else header.max_timestamp))
+        offset = last + 1
     log.set_clock(now_ms)
     log.append(data, placed, now_ms, now_ms)
     log.epochs.assign(leader_epoch, base)
@@ -155,13 +163,13 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
     starts_inside_first = start == expected and first.base_offset < start <= first.last_offset
     if starts_inside_first:
         expected = first.base_offset
-    headers = _in_order(batches, expected, log.folder)
+    headers, has_gaps = _in_order(batches, expected, log.folder)
     if starts_inside_first:
         # This log is empty, and the leader's log starts inside a batch.
         log.truncate_fully_and_start_at(expected, log.producers)
     _check_first_epoch(log, headers[0][1])
     placed = [(p, h.base_offset, h.base_offset + h.last_offset_delta, h.max_timestamp) for p, h in headers]
-    log.append(batches, placed, append_ms, begun_ms, gaps=_has_gaps(placed, log.log_end_offset))
+    log.append(batches, placed, append_ms, begun_ms, gaps=has_gaps)
     epoch = None
     for position, header in headers:
         if header.partition_leader_epoch != epoch:
@@ -223,50 +231,22 @@ def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerSt
     return duplicates
 
 
-def _place(
-    data: bytearray, batches: list[tuple[int, BatchHeader]], base_offset: int, leader_epoch: int, stamp_ms: int
-) -> list[Placed]:
-    """Write offsets, the epoch and, unless it is -1, the leader's timestamp into `data`; returns the new offsets of
-    each batch.
-    """
-    placed: list[Placed] = []
-    for position, header in batches:
-        assign(data, position, base_offset, leader_epoch)
-        timestamp = header.max_timestamp
-        if stamp_ms >= 0:
-            set_log_append_time(data, position, stamp_ms)
-            timestamp = stamp_ms
-        last = base_offset + header.last_offset_delta
-        placed.append((position, base_offset, last, timestamp))
-        base_offset = last + 1
-    return placed
+def _in_order(batches: Buffer, expected: int, folder: str) -> tuple[list[tuple[int, BatchHeader]], bool]:
+    """Check the CRCs of a leader's batches, their offsets from `expected` on, and that their epochs do not decrease.
 
-
-def _in_order(batches: Buffer, expected: int, folder: str) -> list[tuple[int, BatchHeader]]:
-    """Return (position, header) of a leader's batches after checking CRCs, offsets from `expected` on, and
-    non-decreasing epochs.
-
-    Raises CorruptBatchError, InvalidRecordError.
+    Returns (position, header) of each, and whether an offset is missing. Raises CorruptBatchError, InvalidRecordError.
     """
     headers: list[tuple[int, BatchHeader]] = []
-    epoch = -1
+    epoch, has_gaps = -1, False
     for position, header in iter_validated(batches):
         if header.base_offset < expected or header.partition_leader_epoch < epoch:
             raise InvalidRecordError(
                 f"{folder}: batch at offset {header.base_offset} of epoch {header.partition_leader_epoch} can't "
                 f"follow offset {expected - 1} of epoch {epoch}"
             )
+        has_gaps |= header.base_offset > expected
         expected, epoch = header.next_offset, header.partition_leader_epoch
         headers.append((position, header))
     if not headers:
         raise InvalidRecordError("nothing to append: no record batch")
-    return headers
-
-
-def _has_gaps(batches: list[Placed], expected: int) -> bool:
-    """Return whether an offset from `expected` on is missing before or between these batches."""
-    for _, base_offset, last_offset, _ in batches:
-        if base_offset != expected:
-            return True
-        expected = last_offset + 1
-    return False
+    return headers, has_gaps

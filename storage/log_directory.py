@@ -238,17 +238,17 @@ class LogDirectory:
         self.identities[key] = identity
 
     async def _flush(self, logs: list[PartitionLog]) -> None:
-        dirty = [log for log in logs if log.dirty]
+        dirty = [log for log in logs if log.state.flush_state.dirty]
         while dirty:
-            tickets = [(log, log.begin_flush()) for log in dirty]
+            tickets = [(log, log.state.begin_flush()) for log in dirty]
             try:
                 await self.disk.sync([file for _, ticket in tickets for file in ticket.files])
             except OSError as error:
-                failures = [log.fail_flush(ticket, error) for log, ticket in tickets]
+                failures = [log.state.fail_flush(ticket, error) for log, ticket in tickets]
                 raise LogOfflineError(f"the logs could not be synced: {error}") from failures[0]
             for log, ticket in tickets:
-                log.complete_flush(ticket)
-            dirty = [log for log in dirty if log.dirty]
+                log.state.complete_flush(ticket)
+            dirty = [log for log in dirty if log.state.flush_state.dirty]
 
     def get(self, topic_id: str, partition: int) -> PartitionLog | None:
         """Return the log of a partition, if this node has it."""
@@ -270,7 +270,7 @@ class LogDirectory:
         except OSError as error:
             for creation in pending:
                 self._forget(creation.key)
-                creation.log.fence("create", error)
+                creation.log.state.fence("create", error)
         finally:
             for creation in pending:
                 creation.file.close()
@@ -302,7 +302,7 @@ class LogDirectory:
             file.truncate(0)
             file.append(checkpoint.encode(msgspec.json.encode(identity), META_VERSION))
         except OSError as error:
-            return log.fence("create", error)
+            return log.state.fence("create", error)
         self.logs[key], self.identities[key] = log, identity
         return _PendingLog(key, log, file)
 
@@ -388,12 +388,12 @@ class LogDirectory:
             try:
                 async for data in batches:
                     log.append_as_follower(data)
-                await log.checkpoint()
+                await log.maintenance.checkpoint()
                 await checkpoint.write(
                     self.disk, f"{folder}/{IDENTITY_FILE}", msgspec.json.encode(identity), META_VERSION
                 )
             except OSError as error:
-                raise log.fence("copy", error) from error
+                raise log.state.fence("copy", error) from error
             finally:
                 await log.close(clean=False)
             target = self._free_name(identity.folder, key, TRUNCATED_SUFFIX)
@@ -482,7 +482,7 @@ class LogDirectory:
 
     async def _close_log(self, log: PartitionLog, clean: bool, slots: asyncio.Semaphore) -> bool:
         """Close a log. Returns whether the next start may trust it."""
-        is_clean = clean and log.offline is None
+        is_clean = clean and log.state.offline is None
         async with slots:
             try:
                 await log.close(clean=clean)
@@ -508,7 +508,7 @@ class _PendingLog(NamedTuple):
 def _outcome(creation: _PendingLog | OttlaError) -> PartitionLog | OttlaError:
     if isinstance(creation, OttlaError):
         return creation
-    return creation.log.offline or creation.log
+    return creation.log.state.offline or creation.log
 
 
 def decode_meta(payload: bytes) -> NodeMeta:

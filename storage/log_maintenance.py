@@ -35,7 +35,10 @@ class LogMaintenance:
         self.lock = asyncio.Lock()
 
     async def checkpoint(self, *, closing: bool = False) -> None:
-        """Sync the log and write its checkpoint."""
+        """Sync the log and write a checkpoint for the next start.
+
+        This also makes `local_start_offset` durable. Raises DiskFullError, LogOfflineError.
+        """
         async with self.lock:
             await self._checkpoint(closing=closing)
 
@@ -94,11 +97,13 @@ class LogMaintenance:
 
     @property
     def durable_start_offset(self) -> int:
-        """The start of the log in the checkpoint that is on the disk."""
+        """The start of the log in the checkpoint that is on the disk. Records below it stay deleted after a crash."""
         return 0 if self._saved is None else self._saved.local_start_offset
 
     def checkpoint_is_due(self, now_ms: int) -> bool:
-        """Return whether a checkpoint should be written now."""
+        """Return whether a checkpoint should be written now. Without one, a start after a crash would read everything
+        since the last clean stop, treat it as newly appended, and make deleted records visible again.
+        """
         log, saved = self._log, self._saved
         has_side_files = all(segment.has_side_files for segment in log.segments[:-1])
         start = self.durable_start_offset
@@ -126,8 +131,11 @@ class LogMaintenance:
         return self._saved is not None and segment.name.sequence <= self._saved.sequence
 
     async def delete_expired(self, now_ms: int, high_watermark: int) -> int:
-        """Delete expired segments; returns how many. The new log start is durable before the first file is removed."""
-        segments = expired_segments(self._log, now_ms, high_watermark)
+        """Delete expired segments; returns how many. The new log start is durable before the first file is removed.
+
+        Raises DiskFullError, LogOfflineError.
+        """
+        segments = self.expired_segments(now_ms, high_watermark)
         if segments:
             async with self.lock:
                 await self._delete(segments)
@@ -200,52 +208,55 @@ class LogMaintenance:
             await _remove_void(log)
         return True
 
+    def expired_segments(self, now_ms: int, high_watermark: int, config: LogConfig | None = None) -> list[Segment]:
+        """Return the closed segments that may be deleted by time, size or log start, oldest first."""
+        log = self._log
+        count = expired(
+            [SegmentFacts(s.base_offset, s.end_offset, s.size, s.last_append_ms) for s in log.segments],
+            config or log.config,
+            now_ms=now_ms,
+            high_watermark=high_watermark,
+            local_start_offset=log.local_start_offset,
+        )
+        return log.segments[:count]
 
-def expired_segments(log: LogState, now_ms: int, high_watermark: int, config: LogConfig | None = None) -> list[Segment]:
-    """Return the segments that may be deleted by time, size or log start: oldest first, never the active one."""
-    count = expired(
-        [SegmentFacts(s.base_offset, s.end_offset, s.size, s.last_append_ms) for s in log.segments],
-        config or log.config,
-        now_ms=now_ms,
-        high_watermark=high_watermark,
-        local_start_offset=log.local_start_offset,
-    )
-    return log.segments[:count]
+    def roll_if_due(self, now_ms: int) -> None:
+        """Close the active segment if it is too old or too large for the log's settings, or if all of it was deleted.
 
+        Only closed segments are deleted, so a log without new records would keep it forever. Raises as `LogState.roll`.
+        """
+        log, active, config = self._log, self._log.active, self._log.config
+        age_ms = now_ms - active.created_ms
+        due = age_ms >= config.segment_ms
+        due = due or log.local_start_offset >= log.log_end_offset
+        if config.deletes and config.retention_ms >= 0:
+            due = due or now_ms - active.last_append_ms > config.retention_ms
+        if len(log.segments) == 1:
+            # While an older segment waits for its upload, more segments would free nothing.
+            due = due or 0 <= config.local_retention_ms < age_ms or 0 <= config.local_retention_bytes < active.size
+        # Only a closed segment has an index file, against which the offsets after its gaps can be checked.
+        due = due or active.name.gaps
+        if config.compacts:
+            # The active segment is never compacted.
+            due = due or age_ms >= config.max_compaction_lag_ms
+            # It is larger than a segment or a single batch can be if segment.bytes was lowered.
+            due = due or active.size > max(config.segment_bytes, config.max_message_bytes)
+        if due and active.size > 0:
+            log.roll(now_ms)
 
-def roll_is_due(log: LogState, now_ms: int) -> bool:
-    """Return whether the active segment should be closed: because it is too old or too large for the log's settings, or
-    because all of it was deleted. Only closed segments are deleted, so a log without new records would keep it forever.
-    """
-    active, config = log.active, log.config
-    age_ms = now_ms - active.created_ms
-    due = age_ms >= config.segment_ms
-    due = due or log.local_start_offset >= log.log_end_offset
-    if config.deletes and config.retention_ms >= 0:
-        due = due or now_ms - active.last_append_ms > config.retention_ms
-    if len(log.segments) == 1:
-        # While an older segment waits for its upload, more segments would free nothing.
-        due = due or 0 <= config.local_retention_ms < age_ms or 0 <= config.local_retention_bytes < active.size
-    # Only a closed segment has an index file, against which the offsets after its gaps can be checked.
-    due = due or active.name.gaps
-    if config.compacts:
-        # The active segment is never compacted.
-        due = due or age_ms >= config.max_compaction_lag_ms
-        # It is larger than a segment or a single batch can be if segment.bytes was lowered.
-        due = due or active.size > max(config.segment_bytes, config.max_message_bytes)
-    return due and active.size > 0
-
-
-def correct_times(log: LogState, first_ms: int, last_ms: int, by_ms: int) -> None:
-    """Shift append times that were taken in a period in which the clock was wrong."""
-    for segment in log.segments:
-        if first_ms <= segment.created_ms <= last_ms:
-            segment.created_ms += by_ms
-        if first_ms <= segment.last_append_ms <= last_ms:
-            segment.last_append_ms += by_ms
-            segment.has_side_files = False
-    log.producers.correct_times(first_ms, last_ms, by_ms)
-    log.snapshots.clear()
+    def correct_times(self, first_ms: int, last_ms: int, by_ms: int) -> None:
+        """Add `by_ms` to times that were recorded between two moments by a clock that was behind. Otherwise they would
+        count as old once the clock is right.
+        """
+        log = self._log
+        for segment in log.segments:
+            if first_ms <= segment.created_ms <= last_ms:
+                segment.created_ms += by_ms
+            if first_ms <= segment.last_append_ms <= last_ms:
+                segment.last_append_ms += by_ms
+                segment.has_side_files = False
+        log.producers.correct_times(first_ms, last_ms, by_ms)
+        log.snapshots.clear()
 
 
 def _saves_active_index(log: LogState) -> bool:

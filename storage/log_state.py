@@ -1,7 +1,8 @@
 """The state of one log: its segments, start and end, how far it is durable, and whether it is fenced.
 
 The operations on a log are in higher modules: `log_append`, `log_lookup`, `log_truncation`, `log_maintenance`,
-`compaction`. They read these fields and change them only through the methods here, which keep them consistent.
+`compaction`. They read these fields and change them only through the methods here, which keep them consistent. So do
+other packages, as `PartitionLog.state`. But they never call `append`, `truncate` or `replace`, which check nothing.
 
 A log is *fenced*, or offline, after an I/O error. `compaction` defines *dirty*, *supersede* and *purge*, and
 `segment_name` defines *sequence* and *void*.
@@ -123,11 +124,11 @@ class LogState:
         self.producers = producers
         self.snapshots = snapshots or RecentSnapshots()
         self.recovery_cost = recovery_cost
-        """The `replay_cost` of the batches that no checkpoint covers."""
+        """The `replay_cost` of the batches that no checkpoint covers: what one would spare a start after a crash."""
         self.clock_ms = clock_ms
         """The last wall-clock time that was passed to this log."""
         self.offline: LogOfflineError | None = None
-        """The error that fenced the log. It stays until the log is opened again (KAFKA-10778)."""
+        """The error that fenced the log. Until it is opened again, only reads are tried (KAFKA-10778)."""
         self._published: PublishedOffsets | None = None  # The `PartitionLog`, until the log is closed.
 
     def publish_offsets_to(self, published: PublishedOffsets) -> None:
@@ -152,6 +153,7 @@ class LogState:
     def purged_offset(self) -> int:
         """Tombstones and transaction markers before it may have been removed, here or in the log that was copied.
 
+        Another replica that ends before it cannot continue from this log: it would keep deleted and aborted records.
         Superseding records count as such once a later epoch has taken their offsets: their keys are gone, too.
         """
         epoch, end_offset = self.superseding_end

@@ -1,11 +1,11 @@
 """The log of one partition, as used by other packages: append, read, truncate, and durability. The metadata log uses
 it, too.
 
-Methods that are not awaited do not wait for the disk: data goes to the page cache at once, and `begin_flush` and
-`complete_flush` (called by GroupCommit) track how far it is on the disk.
+Methods that are not awaited do not wait for the disk: data goes to the page cache at once, and GroupCommit tells the
+log's `state` how far it is on the disk.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Mapping
 
 from ottla.records.batch import BatchHeader
 from ottla.records.buffer import Buffer
@@ -20,29 +20,26 @@ from ottla.storage.errors import LogOfflineError
 from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.log_append import AppendInfo, LeaderAppend
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_flush import FlushTicket
 from ottla.storage.log_lookup import TimestampedOffset
 from ottla.storage.log_recovery import RecoveredLog, RecoveryProgress, begin, recover
 from ottla.storage.log_repair import LogRepair
 from ottla.storage.log_truncation import TruncationPlan
-from ottla.storage.lost_end import LostEnd
-from ottla.storage.producers.producer_state import BatchMetadata, ProducerEntry, ProducerStates
-from ottla.storage.segment import Segment
+from ottla.storage.producers.producer_state import BatchMetadata, ProducerEntry
 
 
 class PartitionLog:
     """The log of one partition: the offsets [local_start_offset, log_end_offset), durable below `flushed_offset`.
 
-    Only LogState writes the first two.
+    Records are appended, read, truncated and compacted here. What one part does alone is asked of that part: `state`,
+    `maintenance`, `repair` or `damage`. Only the methods of `state` change its fields, and the first two offsets.
     """
 
     def __init__(self, recovered: RecoveredLog) -> None:
         """Use `open` or `create` instead."""
-        self._state = recovered.state
-        self._flush_state = recovered.state.flush_state
-        self._maintenance = log_maintenance.LogMaintenance(recovered.state, recovered.saved)
-        self._compactor = Compactor(recovered.state, self._maintenance)
-        self.repair = LogRepair(recovered.state, self._maintenance, self._compactor)
+        self.state = recovered.state
+        self.maintenance = log_maintenance.LogMaintenance(recovered.state, recovered.saved)
+        self._compactor = Compactor(recovered.state, self.maintenance)
+        self.repair = LogRepair(recovered.state, self.maintenance, self._compactor)
         self.disk = recovered.state.disk
         self.folder = recovered.state.folder
         self.config = recovered.state.config
@@ -104,29 +101,12 @@ class PartitionLog:
         """Everything before this offset survives a power loss. With flush="os" it is the log end, as in Kafka."""
         if self.config.flush == "os":
             return self.log_end_offset
-        return self._flush_state.synced_offset
-
-    @property
-    def synced_offset(self) -> int:
-        """Everything before this offset was fsynced, whatever `flush` says."""
-        return self._flush_state.synced_offset
-
-    @property
-    def dirty(self) -> bool:
-        """Whether anything waits for a sync, whatever `flush` says."""
-        return self._flush_state.dirty
+        return self.state.flush_state.synced_offset
 
     @property
     def needs_flush(self) -> bool:
         """Whether group commit has to sync this log."""
-        return self.config.flush == "sync" and self._state.offline is None and self._flush_state.dirty
-
-    @property
-    def offline(self) -> LogOfflineError | None:
-        """The error that fenced the log: no append or flush succeeds until the log is opened again (KAFKA-10778); reads
-        are still tried.
-        """
-        return self._state.offline
+        return self.config.flush == "sync" and self.state.offline is None and self.state.flush_state.dirty
 
     @property
     def is_damaged(self) -> bool:
@@ -134,103 +114,51 @@ class PartitionLog:
         return bool(self.damage.states())
 
     @property
-    def has_lost_checkpoint(self) -> bool:
-        """Whether the checkpoint was unreadable when the log was opened."""
-        return self._state.damage.has_lost_checkpoint
-
-    def require_complete(self) -> None:
-        """Raise LogDamagedError if damage hides producers or leader epochs."""
-        self._state.require_complete()
-
-    @property
     def lost_end(self) -> bool:
         """Whether the log once had synced records beyond its end.
 
-        This survives restarts, until the log has reached that offset again, is truncated, or `forget_lost_end`.
+        This survives restarts, until the log has reached that offset again, is truncated, or forgets its lost end.
         """
-        return self._state.files.lost_end.offset > 0
-
-    @property
-    def end_files(self) -> LostEnd:
-        """The bytes that a start has cut off the log's end."""
-        return self._state.files.lost_end
-
-    def forget_lost_end(self) -> None:
-        """Record that the lost end no longer matters. Raises DiskFullError, LogOfflineError."""
-        self._state.forget_lost_end()
+        return self.state.files.lost_end.offset > 0
 
     def reconfigure(self, config: LogConfig) -> None:
         """Continue with other settings."""
         self.config = config
-        self._state.reconfigure(config)
-
-    @property
-    def segments(self) -> Sequence[Segment]:
-        """The segments, oldest first, for diagnostics."""
-        return self._state.segments
+        self.state.reconfigure(config)
 
     @property
     def size_bytes(self) -> int:
         """The size of the records in bytes."""
-        return sum(segment.size for segment in self._state.segments)
-
-    def unchanged(self) -> Callable[[], bool]:
-        """Return a function that tells whether the present records are still in the log."""
-        return self._state.unchanged()
+        return sum(segment.size for segment in self.state.segments)
 
     # Leader epochs and producers.
 
-    @property
-    def latest_epoch(self) -> int:
-        """The latest leader epoch known to the log, or -1."""
-        return self._state.epochs.latest_epoch
-
-    def epoch_at(self, offset: int) -> int:
-        """Return the leader epoch in which `offset` was written, or -1 if unknown."""
-        return self._state.epochs.epoch_at(offset)
-
-    def leader_epochs(self) -> list[tuple[int, int]]:
-        """Return each leader epoch with its first offset, oldest first."""
-        return self._state.epochs.entries()
-
-    def reject_epochs_after(self, epoch: int) -> None:
-        """Treat batches of later leader epochs than the partition's present one as damaged."""
-        self._state.reject_epochs_after(epoch)
-
     def end_offset_for_epoch(self, epoch: int) -> EpochEnd:
         """Return the largest known epoch that is not above `epoch` and where it ended; -1, -1 if unknown (KIP-279)."""
-        return self._state.epochs.end_offset_for(epoch, self._state.log_end_offset)
+        return self.state.epochs.end_offset_for(epoch, self.state.log_end_offset)
 
     def assign_leader_epoch(self, epoch: int) -> None:
         """Record that this node is the leader in `epoch` from here on, even before it appends anything (KIP-101)."""
-        self._state.epochs.assign(epoch, self._state.log_end_offset)
-
-    def active_producers(self) -> Iterator[tuple[int, ProducerEntry]]:
-        """Return the known idempotent producers by their ids."""
-        return iter(self._state.producers)
+        self.state.epochs.assign(epoch, self.state.log_end_offset)
 
     def duplicate_of(self, header: BatchHeader) -> BatchMetadata | None:
         """Return where the log has a batch already, without appending it. Raises as `ProducerStates.check` does."""
-        return self._state.producers.check(header)
-
-    def producers_before(self, offset: int) -> ProducerStates:
-        """Return the producers that a copy of the log needs if it begins at `offset`."""
-        return self._state.producers.before(offset)
+        return self.state.producers.check(header)
 
     def producer(self, producer_id: int) -> ProducerEntry | None:
         """Return the state of a producer, or None."""
-        return self._state.producers.get(producer_id)
+        return self.state.producers.get(producer_id)
 
     # Transactions.
 
     @property
     def open_transactions(self) -> Mapping[int, int]:
         """The first offset of each producer's open transaction, oldest first. It may be below the log start."""
-        return self._state.producers.transactions.first_offsets
+        return self.state.producers.transactions.first_offsets
 
     def last_stable_offset(self, high_watermark: int) -> int:
         """Return the offset below which every transaction is decided: from the log start up to the high watermark."""
-        state = self._state
+        state = self.state
         offset = state.producers.transactions.last_stable_offset(high_watermark)
         if state.damage.incomplete_from is not None:
             offset = min(offset, state.damage.incomplete_from)
@@ -242,7 +170,7 @@ class PartitionLog:
         One that has neither a record nor its marker in the segment is left out.
         Raises LogDamagedError, LogOfflineError.
         """
-        return log_lookup.aborted_transactions(self._state, start, end, reads)
+        return log_lookup.aborted_transactions(self.state, start, end, reads)
 
     # Appends and reads.
 
@@ -254,7 +182,7 @@ class PartitionLog:
         UnfamiliarProducerError, InvalidTransactionStateError, TransactionCoordinatorFencedError,
         DiskFullError (retriable without changes), LogOfflineError.
         """
-        return log_append.append_as_leader(self._state, batches, leader_epoch, now_ms)
+        return log_append.append_as_leader(self.state, batches, leader_epoch, now_ms)
 
     def append_as_follower(self, batches: Buffer, times: AppendTimes | None = None) -> AppendInfo:
         """Append batches that have offsets and epochs. Offsets may be missing (compaction) but never decrease.
@@ -262,18 +190,18 @@ class PartitionLog:
         `times` are the leader's append times. Raises CorruptBatchError, InvalidRecordError, DiskFullError,
         LogOfflineError.
         """
-        return log_append.append_as_follower(self._state, batches, times)
+        return log_append.append_as_follower(self.state, batches, times)
 
     def append_times(self, offset: int) -> AppendTimes:
         """Return the append times of the segment that contains `offset`."""
-        segment = self._state.segments[self._state.segment_index(offset)]
+        segment = self.state.segments[self.state.segment_index(offset)]
         return AppendTimes(segment.created_ms, segment.last_append_ms)
 
     def has_records_since(self, wall_ms: int) -> bool:
         """Return whether there may be records that their leader appended at or after this time."""
         if self.log_end_offset == self.local_start_offset:
             return False
-        return self._state.segments[-1].last_append_ms >= wall_ms
+        return self.state.segments[-1].last_append_ms >= wall_ms
 
     def read(
         self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads
@@ -285,21 +213,21 @@ class PartitionLog:
         On the event loop, `reads` must come from `read_without_blocking`.
         Raises OffsetOutOfRangeError, LogDamagedError, LogOfflineError.
         """
-        return log_lookup.read(self._state, offset, max_bytes, end_offset, min_one_batch, reads)
+        return log_lookup.read(self.state, offset, max_bytes, end_offset, min_one_batch, reads)
 
     def appended_since(self, when_ms: int) -> int:
         """Return an offset before which everything was appended earlier than this time, whatever the record timestamps
         say.
         """
-        return log_lookup.appended_since(self._state, when_ms)
+        return log_lookup.appended_since(self.state, when_ms)
 
     async def offset_for_timestamp(self, timestamp_ms: int, *, end_offset: int) -> TimestampedOffset | None:
         """Return the first record at or after a time, below `end_offset`. Raises LogDamagedError, LogOfflineError."""
-        return await log_lookup.offset_for_timestamp(self._state, timestamp_ms, end_offset)
+        return await log_lookup.offset_for_timestamp(self.state, timestamp_ms, end_offset)
 
     async def max_timestamp(self, *, end_offset: int) -> TimestampedOffset | None:
         """Return the record with the largest timestamp below `end_offset`. Raises LogDamagedError, LogOfflineError."""
-        return await log_lookup.max_timestamp(self._state, end_offset)
+        return await log_lookup.max_timestamp(self.state, end_offset)
 
     # Truncation.
 
@@ -309,7 +237,7 @@ class PartitionLog:
 
         Raises LogDamagedError, LogOfflineError.
         """
-        return await log_truncation.plan_truncation(self._state, offset)
+        return await log_truncation.plan_truncation(self.state, offset)
 
     def truncate_to(self, offset: int, plan: TruncationPlan | None = None) -> None:
         """Remove everything at or after `offset`, and the batch that spans it. `plan` is from `plan_truncation`.
@@ -317,162 +245,30 @@ class PartitionLog:
         Durable with the next flush; until then a power loss may restore all of it, but never a part. Raises
         LogDamagedError, DiskFullError, LogOfflineError.
         """
-        log_truncation.truncate_to(self._state, offset, plan)
-
-    def truncate_fully_and_start_at(self, offset: int, producers: ProducerStates | None = None) -> None:
-        """Remove everything and continue, empty, at `offset`. `producers` are those of the records before it.
-
-        Raises DiskFullError, LogOfflineError.
-        """
-        self._state.truncate_fully_and_start_at(offset, producers)
-
-    def advance_local_start(self, offset: int) -> bool:
-        """Hide the records below `offset` from readers; durable with the next `checkpoint`. Returns whether the start
-        moved.
-
-        Raises OffsetOutOfRangeError if `offset` is beyond the log end.
-        """
-        return self._state.advance_local_start(offset)
-
-    # Durability.
-
-    @property
-    def durable_start_offset(self) -> int:
-        """Records below it stay deleted after a crash."""
-        return self._maintenance.durable_start_offset
-
-    def begin_flush(self) -> FlushTicket:
-        """Return what the next sync must cover. Raises LogOfflineError."""
-        return self._state.begin_flush()
-
-    def complete_flush(self, ticket: FlushTicket) -> None:
-        """Record that the ticket's files are synced. Raises LogOfflineError."""
-        self._state.complete_flush(ticket)
-
-    def fail_flush(self, ticket: FlushTicket, error: OSError) -> LogOfflineError:
-        """Fence the log after a failed sync, because nothing is known about the bytes since the last successful one."""
-        return self._state.fail_flush(ticket, error)
-
-    def abandon_flush(self, ticket: FlushTicket) -> None:
-        """Record that the sync was not waited for; another one will cover the same bytes."""
-        self._state.abandon_flush(ticket)
-
-    def fence(self, doing: str, error: OSError) -> LogOfflineError:
-        """Fence the log: it accepts and acknowledges nothing from here on. Returns the error to raise (KAFKA-10778)."""
-        return self._state.fence(doing, error)
+        log_truncation.truncate_to(self.state, offset, plan)
 
     # Maintenance.
 
-    def roll_if_due(self, now_ms: int) -> None:
-        """Begin a new segment when the active one is too old or too large, or has no visible records left.
-
-        Raises DiskFullError, LogOfflineError.
-        """
-        if log_maintenance.roll_is_due(self._state, now_ms):
-            self._state.roll(now_ms)
-
     def expire_producers(self, now_ms: int) -> int:
         """Remove idempotent producers that were silent for `producer_id_expiration_ms`; returns how many."""
-        state = self._state
+        state = self.state
         state.set_clock(max(state.clock_ms, now_ms))
         return state.producers.expire(now_ms, state.config.producer_id_expiration_ms)
 
-    @property
-    def requests(self) -> int:
-        """The number of request ids in memory (producers/request_ids)."""
-        return self._state.producers.requests
-
-    def forget_requests_beyond(self, limit: int) -> None:
-        """Keep only the newest `limit` request ids, or somewhat more."""
-        self._state.producers.forget_requests_beyond(limit)
-
-    def correct_times(self, first_ms: int, last_ms: int, by_ms: int) -> None:
-        """Add `by_ms` to times that were recorded between two moments by a clock that was behind. Otherwise they would
-        count as old once the clock is right.
-        """
-        log_maintenance.correct_times(self._state, first_ms, last_ms, by_ms)
-
     def expired_offset(self, config: LogConfig, now_ms: int, end_offset: int) -> int:
         """Return the end of the segments below `end_offset` that have expired under these settings, or 0."""
-        segments = log_maintenance.expired_segments(self._state, now_ms, end_offset, config)
+        segments = self.maintenance.expired_segments(now_ms, end_offset, config)
         return segments[-1].end_offset if segments else 0
-
-    async def delete_expired(self, now_ms: int, high_watermark: int) -> int:
-        """Delete the oldest segments that have expired by time, size or log start; returns how many.
-
-        Raises DiskFullError, LogOfflineError.
-        """
-        return await self._maintenance.delete_expired(now_ms, high_watermark)
-
-    def checkpoint_is_due(self, now_ms: int) -> bool:
-        """Return whether a checkpoint should be written now. Without one, a start after a crash would read everything
-        since the last clean stop, treat it as newly appended, and make deleted records visible again.
-        """
-        return self._maintenance.checkpoint_is_due(now_ms)
-
-    @property
-    def recovery_cost(self) -> int:
-        """The work that a checkpoint would spare a start after a crash, as a number of small batches."""
-        return self._state.recovery_cost
-
-    async def checkpoint(self) -> None:
-        """Sync the log and write a checkpoint for the next start.
-
-        This also makes `local_start_offset` durable. Raises DiskFullError, LogOfflineError.
-        """
-        await self._maintenance.checkpoint()
-
-    @property
-    def purged_offset(self) -> int:
-        """Tombstones and transaction markers before this offset may have been removed, here or in the copied log.
-
-        Another replica that ends before it cannot continue from this log: it would keep deleted and aborted records.
-        """
-        return self._state.purged_offset
-
-    @property
-    def purges(self) -> int:
-        """The number of times that compaction has removed tombstones or markers since the log was opened."""
-        return self._state.purges
 
     @property
     def compacted_offset(self) -> int:
         """Records before this offset may have caused the removal of older ones."""
-        return self._state.first_dirty_offset
+        return self.state.first_dirty_offset
 
     @property
     def dirty_bytes(self) -> int:
         """The size of the closed segments that compaction has not processed to their end."""
-        return sum(segment.size for segment in self.segments[:-1] if segment.end_offset > self.compacted_offset)
-
-    async def raise_purged_offset(self, offset: int) -> None:
-        """Take over the purged offset of the log that is about to be copied. Raises DiskFullError, LogOfflineError."""
-        await self._maintenance.raise_purged_offset(offset)
-
-    @property
-    def superseding_end(self) -> EpochEnd:
-        """The end of the records for which compaction may have removed older ones, here or in the copied log.
-
-        They are of this leader epoch or of earlier ones. A partial copy ends before it.
-        """
-        return self._state.superseding_end
-
-    async def raise_superseding_end(self, offset: int, leader_epoch: int) -> None:
-        """Take over a leader's superseding end before its batches. Raises DiskFullError, LogOfflineError."""
-        await self._maintenance.raise_superseding_end(offset, leader_epoch)
-
-    @property
-    def knows_superseding_end(self) -> bool:
-        """Whether `superseding_end` is reliable. It is not at first if the checkpoint was lost or lacked it."""
-        return self._state.knows_superseding_end
-
-    def assume_superseding_end(self, offset: int, leader_epoch: int) -> None:
-        """Raise an unknown superseding end to `offset`. It stays unknown."""
-        self._state.assume_superseding_end(offset, leader_epoch)
-
-    def confirm_superseding_end(self) -> None:
-        """Rely on the assumed superseding end from now on; durable with the next checkpoint."""
-        self._state.confirm_superseding_end()
+        return sum(segment.size for segment in self.state.segments[:-1] if segment.end_offset > self.compacted_offset)
 
     async def compact(
         self,
@@ -489,7 +285,7 @@ class PartitionLog:
         must still get them. Tombstones also stay unless `is_whole`, because older records are in an object store.
         Raises LogDamagedError, DiskFullError, LogOfflineError.
         """
-        if high_watermark <= self._state.producers.transactions.last_restored_marker:
+        if high_watermark <= self.state.producers.transactions.last_restored_marker:
             # That marker may still be truncated, and the last stable offset does not know where its transaction began.
             return NOTHING
         end_offset = self.last_stable_offset(high_watermark)
@@ -507,10 +303,10 @@ class PartitionLog:
         """
         await self._compactor.stop()
         try:
-            if clean and self._state.offline is None:
-                await self._maintenance.checkpoint(closing=True)
+            if clean and self.state.offline is None:
+                await self.maintenance.checkpoint(closing=True)
         finally:
-            self._state.close()
+            self.state.close()
 
     def __repr__(self) -> str:
         return f"PartitionLog({self.folder!r}, [{self.local_start_offset}, {self.log_end_offset}))"

@@ -133,7 +133,7 @@ class StrayLogs:
                 return None
             identity = self._directory.identities[LogKey(topic_id, partition)]
             start, end = max(offset, log.local_start_offset), min(end_offset or log.log_end_offset, log.log_end_offset)
-            epoch = log.epoch_at(end - 1)
+            epoch = log.state.epochs.epoch_at(end - 1)
             for stray in known:
                 same_end = (stray.identity, stray.end_offset, stray.latest_epoch) == (identity, end, epoch)
                 if same_end and stray.start_offset <= start:
@@ -167,12 +167,12 @@ class StrayLogs:
             size_bytes = sum(
                 segment.locate(end_offset, reads=BLOCKING)[1]
                 - segment.locate(max(offset, segment.base_offset), reads=BLOCKING)[1]
-                for segment in log.segments
+                for segment in log.state.segments
                 if segment.end_offset > offset and segment.base_offset < end_offset
             )
             missing_bytes = size_bytes + reserve_bytes - self._disk.free_bytes()
         except OSError as error:
-            raise shortage(f"read {log.folder}", error) or log.fence("read", error) from error
+            raise shortage(f"read {log.folder}", error) or log.state.fence("read", error) from error
         if missing_bytes > 0:
             raise DiskFullError(
                 f"{log.folder} must copy {size_bytes} bytes of records to a stray log, because its leader lacks "
@@ -215,10 +215,10 @@ class StrayLogs:
 
 async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIterator[memoryview]:
     """Read a log in pieces, between which other tasks run."""
-    unchanged = log.unchanged()
+    unchanged = log.state.unchanged()
 
     def read(reads: DiskReads) -> memoryview:
-        if log.offline is not None or not unchanged():
+        if log.state.offline is not None or not unchanged():
             raise LogChangedError(f"{log.folder} was closed or changed while its records were copied")
         start = offset
         for damaged in log.damage.ranges() if log.damage.is_checked else ():
@@ -233,4 +233,6 @@ async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIter
 
 
 def _described(folder: str, identity: LogIdentity, log: PartitionLog) -> StrayLog:
-    return StrayLog(folder, identity, log.local_start_offset, log.log_end_offset, log.latest_epoch, log.size_bytes)
+    return StrayLog(
+        folder, identity, log.local_start_offset, log.log_end_offset, log.state.epochs.latest_epoch, log.size_bytes
+    )

@@ -1,6 +1,7 @@
 """Validation of batches without the log that they are for, so that a thread can do it before the append."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple, get_args
 
 from ottla.records.batch import (
@@ -9,8 +10,8 @@ from ottla.records.batch import (
     BatchHeader,
     batch_size,
     compression_and_count,
+    iter_headers,
     iter_validated,
-    parse_header,
     seal,
 )
 from ottla.records.buffer import Buffer
@@ -101,22 +102,16 @@ def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
     """
     decoding_rules = DecodingRules(config, now_ms)
     target = None if config.compression_type == PRODUCER else _CODECS[config.compression_type]
-    position, count = 0, 0
-    while len(batches) - position > HEADER_BYTES:
-        try:
-            header = parse_header(batches, position)
-        except CorruptBatchError:
-            # Validation fails at this batch and does not reach the rest.
-            return False
-        begin, position = position, position + header.size
-        count += 1
-        recompresses = target not in (None, header.compression)
-        if count > MAX_BATCHES_PER_STEP:
-            return True
-        if (recompresses or decoding_rules.must_decode(header) or may_be_too_large(batches, begin, header)) and (
-            count > 1 or _is_large(batches, begin, header, recompresses=recompresses)
-        ):
-            return True
+    # Validation fails at a corrupt batch and does not reach the rest.
+    with suppress(CorruptBatchError):
+        for count, (begin, header) in enumerate(iter_headers(batches), 1):
+            recompresses = target not in (None, header.compression)
+            if count > MAX_BATCHES_PER_STEP:
+                return True
+            if (recompresses or decoding_rules.must_decode(header) or may_be_too_large(batches, begin, header)) and (
+                count > 1 or _is_large(batches, begin, header, recompresses=recompresses)
+            ):
+                return True
     return False
 
 

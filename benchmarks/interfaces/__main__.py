@@ -40,6 +40,8 @@ CASES = (
     Case("write many", "`sync.Producer`", libraries.send_blocking, BULK),
     Case("write many", "aiokafka", libraries.send_with_aiokafka, SOME),
     Case("write many", "`Publish` of 100", partial(calls.publish, batch=100), SOME),
+    # The libraries do not wait for each commit, so only this row is comparable with theirs.
+    Case("write many", "`Publish` of 100, 16 callers", partial(calls.publish, batch=100, callers=16), SOME),
     Case("write many", "`Publish` of 100, HTTP", partial(calls.publish, batch=100, over_http=True), SOME // 3),
     _command("write many", "`ottla produce`", commands.produce),
     _command("write many", "kcat", partial(commands.produce, with_kcat=True)),

@@ -47,15 +47,22 @@ def _request(trial: Trial, topic: str, keys: list[bytes], **fields: Any) -> pb.P
     return pb.PublishRequest(topic=topic, records=[Record(key=key, value=trial.value) for key in keys], **fields)
 
 
-async def publish(trial: Trial, *, over_http: bool = False, batch: int = 1, delay_ms: int = 0) -> None:
-    """Publish one request after another."""
+async def publish(
+    trial: Trial, *, over_http: bool = False, batch: int = 1, callers: int = 1, delay_ms: int = 0
+) -> None:
+    """Let each caller publish one request after another."""
     topic, keys = await asyncio.to_thread(trial.new_topic), trial.new_keys()
+    starts = iter(range(0, trial.count, batch))
     async with _caller(trial, over_http=over_http) as call:
-        await call("Publish", _request(trial, topic, keys[:1], delay_ms=delay_ms))
-        with trial.timed():
-            for start in range(0, trial.count, batch):
+
+        async def publish_in_turn() -> None:
+            for start in starts:
                 part = keys[start : start + batch]
                 await call("Publish", _request(trial, topic, part, delay_ms=delay_ms, request_id=new_name()))
+
+        await call("Publish", _request(trial, topic, keys[:1], delay_ms=delay_ms))
+        with trial.timed():
+            await asyncio.gather(*(publish_in_turn() for _ in range(callers)))
 
 
 async def publish_atomic(trial: Trial, *, over_http: bool = False) -> None:

@@ -148,18 +148,18 @@ class LeaderlessWatch:
     def _describe_log(self, identity: TopicIdPartition) -> ReplicaLog | None:
         key = LogKey(str(identity.topic_id), identity.partition)
         opened = self._directory.logs.get(key)
-        if opened is None or opened.offline is not None or self._follower.is_log_obsolete(identity):
+        if opened is None or opened.state.offline is not None or self._follower.is_log_obsolete(identity):
             return None
         start, end = opened.local_start_offset, max(opened.flushed_offset, opened.local_start_offset)
         # An epoch in which this node led without keeping a record says nothing about its log.
-        last_epoch = opened.latest_epoch if 0 < end == start else opened.epoch_at(end - 1)
-        epochs = [entry for entry in opened.leader_epochs()[-EPOCH_ENDS_MAX - 1 :] if entry[1] < end]
+        last_epoch = opened.state.epochs.latest_epoch if 0 < end == start else opened.state.epochs.epoch_at(end - 1)
+        epochs = [entry for entry in opened.state.epochs.entries()[-EPOCH_ENDS_MAX - 1 :] if entry[1] < end]
         clean_stop = self._directory.clean_stop
         return ReplicaLog(
             LogEnd(last_epoch, end),
             start,
             epoch_ends=tuple(LogEnd(epoch, next_start) for (epoch, _), (_, next_start) in pairwise(epochs)),
-            is_damaged=opened.is_damaged or opened.has_lost_checkpoint,
+            is_damaged=opened.is_damaged or opened.damage.has_lost_checkpoint,
             clean_stop_epoch=clean_stop.broker_epoch if key in clean_stop.ends else -1,
         )
 

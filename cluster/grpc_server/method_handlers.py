@@ -1,8 +1,8 @@
 """Finds and runs the handler of a gRPC method, whichever of the four kinds it is."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from types import AsyncGeneratorType
-from typing import Any, NamedTuple, cast
+from types import AsyncGeneratorType, SimpleNamespace
+from typing import Any, cast
 
 import grpc
 
@@ -10,15 +10,10 @@ HandlerFunction = Callable[[Any, Any], Any]
 """Takes the request, or the stream of them, and the context. It is a coroutine function or an async generator."""
 
 
-class _CallDetails(NamedTuple):
-    """The part of grpc.HandlerCallDetails by which a service finds its method."""
-
-    method: str
-
-
 def find_handler(services: Iterable[grpc.GenericRpcHandler], path: str) -> Any:
     """Return the `grpc.RpcMethodHandler` for a call's path, or None."""
-    details: Any = _CallDetails(path)
+    # A service finds its method by this part of grpc.HandlerCallDetails.
+    details: Any = SimpleNamespace(method=path)
     return next(filter(None, (service.service(details) for service in services)), None)
 
 

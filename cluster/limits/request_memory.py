@@ -26,38 +26,34 @@ class RequestMemory:
     """Counts the size of running requests by principal."""
 
     def __init__(self, limit_bytes: int = MAX_GRPC_REQUESTS_BYTES) -> None:
-        self._limit = SharedLimit(limit_bytes)
+        self.limit = SharedLimit(limit_bytes)
         self._waiting: dict[str, asyncio.Event] = {}
         """For each principal with streams that wait for room."""
 
     @property
     def held_bytes(self) -> int:
         """The size of all running requests."""
-        return self._limit.total
+        return self.limit.total
 
     def take_or_refuse(self, principal: str, size: int) -> None:
         """Count a unary request. Raises RequestMemoryError if it exceeds the limit."""
-        if size > FREE_BYTES and self.held_bytes and not self._limit.has_room(principal, size):
+        if size > FREE_BYTES and self.held_bytes and not self.limit.has_room(principal, size):
             raise RequestMemoryError(
-                f"this node is processing requests of {self.held_bytes} bytes, limit {self._limit.limit}: send these "
+                f"this node is processing requests of {self.held_bytes} bytes, limit {self.limit.limit}: send these "
                 f"{size} bytes again in a moment, or to another node"
             )
-        self._limit.add(principal, size)
-
-    def count_request(self, principal: str, size: int) -> None:
-        """Count a request."""
-        self._limit.add(principal, size)
+        self.limit.add(principal, size)
 
     def release(self, principal: str, size: int) -> None:
         """Stop counting a request whose outcome is known."""
-        self._limit.release(principal, size)
+        self.limit.release(principal, size)
         if self._waiting:
-            for waiting in tuple(filter(self._limit.has_room, self._waiting)):
+            for waiting in tuple(filter(self.limit.has_room, self._waiting)):
                 self._waiting.pop(waiting).set()
 
     async def wait_for_room(self, principal: str) -> None:
         """Wait until another request may be read from one of a principal's streams."""
-        while not self._limit.has_room(principal):
+        while not self.limit.has_room(principal):
             await self._waiting.setdefault(principal, asyncio.Event()).wait()
 
 
@@ -68,7 +64,7 @@ class StreamMemory:
         self._memory = memory
         self._principal = principal
         self._max_requests = max_requests
-        self.requests = 0
+        self.requests = 0  # Those that are not answered.
         self._bytes = 0
         self._released = asyncio.Event()
 
@@ -83,7 +79,7 @@ class StreamMemory:
         """Count a request."""
         self.requests += 1
         self._bytes += size
-        self._memory.count_request(self._principal, size)
+        self._memory.limit.add(self._principal, size)
 
     def release(self, size: int) -> None:
         """Stop counting a request whose outcome is known."""
@@ -91,11 +87,6 @@ class StreamMemory:
         self._bytes -= size
         self._memory.release(self._principal, size)
         self._released.set()
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether all requests are answered."""
-        return not self.requests
 
     def release_all(self) -> None:
         """Stop counting the requests of an ended stream: they will not be answered."""

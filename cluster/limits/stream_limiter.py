@@ -6,7 +6,6 @@ client has read the response.
 
 import asyncio
 from functools import partial
-from typing import Self
 
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.settings.memory_shares import MAX_STREAMS_BYTES
@@ -36,7 +35,7 @@ class StreamLimiter:
         """Pulls that may wait get half of the slots. The rest stays free for streams, and for pulls that find a job."""
 
     def open_slot(self, principal: str) -> "StreamSlot":
-        """Count one stream until the returned context manager ends. Raises TooManyStreamsError."""
+        """Count one stream until its slot is closed. Raises TooManyStreamsError."""
         return StreamSlot(self._limit, principal)
 
     def count_response(self, principal: str, response_bytes: int) -> None:
@@ -73,12 +72,6 @@ class StreamSlot:
         self._principal = principal
         self._size = 0
         self.set_extra_bytes(0)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_error: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Stop counting the stream."""

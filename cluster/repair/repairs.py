@@ -185,8 +185,8 @@ class Repairs:
             repair.error = str(error)
             if self._is_online(partition):
                 self._limited_log.write(logging.ERROR, "repair failed", partition=partition.name, error=repair.error)
-        if partition.log.offline is not None and self._is_online(partition):
-            partition.went_offline(partition.log.offline)
+        if partition.log.state.offline is not None and self._is_online(partition):
+            partition.went_offline(partition.log.state.offline)
         if self._is_online(partition) and partition.log.damage.needs_repair:
             repair.due_s = loop.time() + max(repair.backoff.next_s(), PAUSE_PER_ATTEMPT * (loop.time() - began_s))
             return

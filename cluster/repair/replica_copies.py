@@ -104,8 +104,8 @@ def batch_crcs(partition: Partition, headers: Iterable[BatchHeader]) -> BatchCrc
     opened = partition.log
     # After an unclean election, a download may bring compacted batches without a superseding end.
     may_be_downloaded = opened.config.compacts and partition.uses_object_store and partition.unclean_epoch
-    is_known = opened.knows_superseding_end and not may_be_downloaded
-    return crcs_of(headers, opened.superseding_end.end_offset if is_known else math.inf)
+    is_known = opened.state.knows_superseding_end and not may_be_downloaded
+    return crcs_of(headers, opened.state.superseding_end.end_offset if is_known else math.inf)
 
 
 class ReplicaCopies:
@@ -167,7 +167,7 @@ class ReplicaCopies:
         partition = self._replicas.partitions.get(TopicIdPartition(request.topic_id, request.partition))
         if partition is None or partition.offline is not None:
             raise NotLeaderOrFollowerError(f"node {self.node_id} has no usable replica of the partition", -1, -1)
-        is_unchanged = partition.log.unchanged()
+        is_unchanged = partition.log.state.unchanged()
         copy = await _read(
             partition.log, request, partition if request.content is Content.UNCONTESTED_BATCHES else None
         )
@@ -230,12 +230,12 @@ def _state_of(opened: PartitionLog) -> ReplicaState:
         start_offset=opened.local_start_offset,
         end_offset=opened.log_end_offset,
         high_watermark=opened.local_start_offset,
-        epochs=opened.leader_epochs(),
-        purged_offset=opened.purged_offset,
+        epochs=opened.state.epochs.entries(),
+        purged_offset=opened.state.purged_offset,
         compacted_offset=opened.compacted_offset,
         is_damaged=opened.is_damaged,
         may_lack_epochs=not opened.damage.is_complete,
-        superseding_offset=opened.superseding_end.end_offset,
+        superseding_offset=opened.state.superseding_end.end_offset,
     )
 
 

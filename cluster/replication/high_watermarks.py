@@ -78,7 +78,7 @@ class StoredHighWatermarks:
         """Let the logs forget their lost ends, because the registration has reported them."""
         for opened in self._directory.logs.values():
             try:
-                opened.forget_lost_end()
+                opened.state.forget_lost_end()
             except LogOfflineError as error:
                 self._limited_log.write(logging.WARNING, "the next start will report a loss again", error=str(error))
 

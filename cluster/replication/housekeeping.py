@@ -129,10 +129,10 @@ class Housekeeping:
     def _bound_requests(self) -> None:
         """Limit the remembered produce requests of each partition when there are too many on this node."""
         logs = [partition.log for partition in self._replicas.partitions.values() if partition.offline is None]
-        with_requests = [partition_log for partition_log in logs if partition_log.requests]
-        if sum(partition_log.requests for partition_log in with_requests) > REQUESTS_MAX:
-            for partition_log in with_requests:
-                partition_log.forget_requests_beyond(REQUESTS_MAX // len(with_requests))
+        tables = [table for partition_log in logs if (table := partition_log.state.producers.requests)]
+        if sum(map(len, tables)) > REQUESTS_MAX:
+            for table in tables:
+                table.forget_beyond(REQUESTS_MAX // len(tables))
 
     async def compact(self) -> None:
         """Compact every healthy compacted log that is not internal once, `log.cleaner.threads` of them at a time.
@@ -172,14 +172,14 @@ class Housekeeping:
             costs = {
                 partition: cost
                 for partition in self._replicas.partitions.values()
-                if (cost := partition.log.recovery_cost) and partition.offline is None
+                if (cost := partition.log.state.recovery_cost) and partition.offline is None
             }
             for partition in logs_to_checkpoint(costs, recovery_cost_max):
                 if self._is_online(partition):
                     with self._reporting_errors(partition):
                         # This closes a segment with gaps, which a start would have to read as a whole.
-                        partition.log.roll_if_due(self.read_clock()[0])
-                        await partition.log.checkpoint()
+                        partition.log.maintenance.roll_if_due(self.read_clock()[0])
+                        await partition.log.maintenance.checkpoint()
 
     def read_clock(self) -> tuple[int, bool]:
         """Return the wall clock, and whether it is reliable enough to delete records by age."""
@@ -194,7 +194,7 @@ class Housekeeping:
         if lag is not None:
             log.info("the clock was behind", seconds=lag.by_ms // 1000)
             for opened in self._replicas.open_logs:
-                opened.correct_times(*lag)
+                opened.maintenance.correct_times(*lag)
             self.on_clock_set.run(lag)
 
     @contextmanager
@@ -218,11 +218,11 @@ class Housekeeping:
         if self._is_online(partition):
             if may_delete:
                 partition.log.expire_producers(now_ms)
-            partition.log.roll_if_due(now_ms)
+            partition.log.maintenance.roll_if_due(now_ms)
             # Without a trusted clock nothing counts as old, and only the size limit applies.
             await self._delete_expired(partition, now_ms if may_delete else 0)
-        if self._is_online(partition) and partition.log.checkpoint_is_due(now_ms):
-            await partition.log.checkpoint()
+        if self._is_online(partition) and partition.log.maintenance.checkpoint_is_due(now_ms):
+            await partition.log.maintenance.checkpoint()
 
     async def _delete_expired(self, partition: Partition, now_ms: int) -> None:
         if deleted := await partition.delete_expired(now_ms):

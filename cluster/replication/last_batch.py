@@ -40,13 +40,13 @@ async def last_crcs(partitions: Iterable[Partition]) -> dict[TopicIdPartition, i
     yield_budget, results = YieldBudget(), []
     for partition in partitions:
         log, end_offset, crc = partition.log, partition.log.log_end_offset, None
-        is_unchanged = log.unchanged()
+        is_unchanged = log.state.unchanged()
         if partition.high_watermark < end_offset:
             crc = await read_without_blocking(partial(crc_before, log, end_offset))
             await yield_budget.pause()
         results.append((partition.identity, log, is_unchanged, end_offset, crc))
     return {
-        identity: crc if log.log_end_offset == end_offset and log.offline is None else None
+        identity: crc if log.log_end_offset == end_offset and log.state.offline is None else None
         for identity, log, is_unchanged, end_offset, crc in results
         if is_unchanged()
     }

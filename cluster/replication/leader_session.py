@@ -46,14 +46,13 @@ from ottla.cluster.replication.frames import (
     encode,
 )
 from ottla.cluster.replication.last_batch import crc_before
-from ottla.cluster.replication.log_results import LogRead
-from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition import LogRead, Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replication_quota import QuotaQueue, ReplicationQuota
 from ottla.cluster.replication.subscription import ReadState, SendState, Subscription, Subscriptions
 from ottla.common import formats
 from ottla.common.clock import Clock
-from ottla.common.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends, wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
@@ -206,7 +205,7 @@ class LeaderSession:
             next_offset=request.offset,
             granted=request.granted,
             waits_for_room=request.waits_for_room,
-            purges=partition.log.purges,
+            purges=partition.log.state.purges,
             superseding_offset=request.superseding_offset,
             on_append=partial(self._note_append, number),
             on_commit=partial(self._note_commit, number),
@@ -243,20 +242,13 @@ class LeaderSession:
             while self._replies or (self._subscriptions.ready and self._bytes_in_flight < WINDOW_BYTES):
                 # Waiting only when there is something to send saves most frames a timer and a task switch.
                 if not self._next_frame_due.is_set() and loop.time() < ack_deadline_s:
-                    await self._wait_for_ack(ack_deadline_s)
+                    await wait_for_event(self._next_frame_due, ack_deadline_s - loop.time())
                 sent_before, self._new_bytes = self._bytes_sent, 0
                 self._next_frame_due.clear()
                 frame = self._next_frame()
                 is_small = 0 < self._bytes_sent - sent_before < SMALL_FRAME_BYTES and not self._subscriptions.ready
                 await (asyncio.sleep(0) if frame is None else self._stream.send(frame))
                 ack_deadline_s = loop.time() + min(ACK_WAIT_S, self._pace.answer_wait_s) if is_small else 0.0
-
-    async def _wait_for_ack(self, deadline_s: float) -> None:
-        timer = asyncio.get_running_loop().call_at(deadline_s, self._next_frame_due.set)
-        try:
-            await self._next_frame_due.wait()
-        finally:
-            timer.cancel()
 
     async def _read_from_disk(self) -> None:
         """Read for one subscription at a time, while the others continue."""
@@ -300,7 +292,8 @@ class LeaderSession:
         if not isinstance(state, LeaderState) or state.leader_epoch != subscription.leader_epoch:
             self._close(number)
             return PartitionData(number, 0, 0, error=ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        if subscription.purges != partition.log.purges and subscription.next_offset < partition.log.purged_offset:
+        log_state = partition.log.state
+        if subscription.purges != log_state.purges and subscription.next_offset < log_state.purged_offset:
             # The follower may have records whose tombstones are gone now. Its next subscription learns that.
             self._close(number)
             return PartitionData(number, 0, 0, error=ErrorCode.OFFSET_NOT_AVAILABLE)
@@ -429,7 +422,7 @@ def _refusal(partition: Partition, request: Subscribe, reads: DiskReads) -> Part
         diverged_at = _divergence(partition, request, reads)
         if diverged_at is not None:
             # Damage may hide an epoch. The follower would then truncate the only intact copy.
-            partition.log.require_complete()
+            partition.log.state.require_complete()
     except (NotLeaderOrFollowerError, FencedLeaderEpochError, UnknownLeaderEpochError, LogDamagedError) as error:
         return PartitionData(request.subscription, 0, 0, error=error.code)
     reply = partial(PartitionData, request.subscription, partition.high_watermark, start)
@@ -437,10 +430,10 @@ def _refusal(partition: Partition, request: Subscribe, reads: DiskReads) -> Part
         return reply(diverged_at=diverged_at)
     beyond = request.last_epoch < 0 and request.offset > log_.log_end_offset
     if _has_only_deleted_records(partition, request) or beyond:
-        producers = partition.log.producers_before(start).encode()
+        producers = partition.log.state.producers.before(start).encode()
         return reply(error=ErrorCode.OFFSET_OUT_OF_RANGE, producers=producers)
-    if request.offset < log_.purged_offset and request.purge_number != log_.purges:
-        return reply(purge=Purge(log_.purged_offset, log_.purges))
+    if request.offset < log_.state.purged_offset and request.purge_number != log_.state.purges:
+        return reply(purge=Purge(log_.state.purged_offset, log_.state.purges))
     return None
 
 

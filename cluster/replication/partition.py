@@ -9,13 +9,13 @@ object storage, compaction and disk failures, and can be skipped on a first read
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple
 from uuid import UUID
 
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.commit_waiters import CommitWaiters
 from ottla.cluster.replication.disk_guard import DiskGuard
-from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.common.callbacks import Callbacks
@@ -42,6 +42,13 @@ class TopicIdPartition(NamedTuple):
 
     topic_id: UUID
     partition: int
+
+
+class LogRead(NamedTuple):
+    """Whole batches and the offset that follows them. The first batch may start before the requested offset."""
+
+    batches: memoryview
+    next_offset: int
 
 
 class Partition:
@@ -243,7 +250,7 @@ class Partition:
         role = self.role
         assert isinstance(role, FollowerState), "a leader has its own high watermark"
         if local_start_offset > self.log.local_start_offset:
-            self.log.advance_local_start(min(local_start_offset, self.log.log_end_offset))
+            self.log.state.advance_local_start(min(local_start_offset, self.log.log_end_offset))
         reached = min(max(high_watermark, self.log.local_start_offset), self.log.log_end_offset)
         if reached > role.high_watermark:
             role.high_watermark = reached
@@ -253,28 +260,19 @@ class Partition:
         """Complete the requests that waited for offsets now below the high watermark."""
         reached = self.role.high_watermark
         assert self.log.local_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
-        if not self.log.knows_superseding_end and isinstance(self.role, LeaderState):
+        if not self.log.state.knows_superseding_end and isinstance(self.role, LeaderState):
             # The leader notes its own compactions. A value that kept rising would interrupt every follower that lags.
             self.assume_superseding_end(min(reached, self.role.epoch_start_offset))
         self._waiters.complete_up_to(reached)
         self.on_commit.run()
 
     def _fail_waiters(self, leader_epoch: int, leader_id: int) -> None:
-        self._waiters.fail_all(
-            lambda: NotLeaderOrFollowerError(
-                f"node {self._node_id} lost the leadership of {self.name} before the records were "
-                f"acknowledged: they may or may not survive",
-                leader_id,
-                leader_epoch,
-            )
-        )
-        self._deletion_waiters.fail_all(
-            lambda: NotLeaderOrFollowerError(
-                f"node {self._node_id} lost the leadership of {self.name} during the deletion: repeat it",
-                leader_id,
-                leader_epoch,
-            )
-        )
+        for waiters, when in (
+            (self._waiters, "before the records were acknowledged: they may or may not survive"),
+            (self._deletion_waiters, "during the deletion: repeat it"),
+        ):
+            reason = f"node {self._node_id} lost the leadership of {self.name} {when}"
+            waiters.fail_all(partial(NotLeaderOrFollowerError, reason, leader_id, leader_epoch))
 
     # Changes to the replicas that a commit waits for.
 
@@ -349,7 +347,7 @@ class Partition:
         end_offset = self.last_stable_offset if only_stable else self.high_watermark
         if end_offset <= offset < self.high_watermark:
             # Damage holds the last stable offset back. An empty response would look like the end of the log.
-            self.log.require_complete()
+            self.log.state.require_complete()
         gap = self.remote.local_end(offset, end_offset) if self.remote.gaps else end_offset
         read = self.read(offset, max_bytes, end_offset=gap, min_one_batch=min_one_batch, reads=reads)
         if offset < gap < end_offset and min_one_batch and not read.batches:
@@ -397,13 +395,13 @@ class Partition:
         """
         role = self.role
         assert isinstance(role, FollowerState), "a leader never truncates its log"
-        self.log.truncate_fully_and_start_at(offset, producers)
+        self.log.state.truncate_fully_and_start_at(offset, producers)
         role.high_watermark = offset
 
     def advance_local_start(self, offset: int) -> None:
         """Delete the committed records before `offset` from the log; durable with its next checkpoint."""
         assert offset <= self.high_watermark, f"{self.name} would delete uncommitted records before {offset}"
-        if self.log.advance_local_start(offset):
+        if self.log.state.advance_local_start(offset):
             self.on_commit.run()
 
     def replicate_deletion(self, offset: int) -> "asyncio.Future[None]":
@@ -436,7 +434,7 @@ class Partition:
             now_ms: Wall clock.
         """
         end_offset = self.log.local_start_offset if self.uses_object_store else self.high_watermark
-        deleted = await self.log.delete_expired(now_ms, end_offset)
+        deleted = await self.log.maintenance.delete_expired(now_ms, end_offset)
         if deleted:
             # Followers learn the new start even when nothing is written.
             self.on_commit.run()
@@ -485,7 +483,7 @@ class Partition:
         """Continue with an empty log after the uploaded records, before a leader epoch. Raises LogOfflineError."""
         assert end_offset <= self.uploaded_offset, f"{self.name} would skip offsets that were never uploaded"
         assert self.log.log_end_offset <= self.local_start_offset, f"{self.name} would delete records"
-        self.log.truncate_fully_and_start_at(end_offset)
+        self.log.state.truncate_fully_and_start_at(end_offset)
         self.role.high_watermark = end_offset
 
     def count_as_committed(self, offset: int) -> None:
@@ -540,7 +538,7 @@ class Partition:
     @property
     def predates_unclean_election(self) -> bool:
         """Whether the log has got nothing from a leader since the last unclean election."""
-        return self.unclean_epoch > max(self.log.latest_epoch, self.log.superseding_end.epoch, 0)
+        return self.unclean_epoch > max(self.log.state.epochs.latest_epoch, self.log.state.superseding_end.epoch, 0)
 
     @property
     def may_have_lost_superseding_records(self) -> bool:
@@ -549,9 +547,9 @@ class Partition:
         That is so for a partial copy, and for every compacted log whose superseding end is unknown.
         """
         log = self.log
-        if log.config.compacts and not log.knows_superseding_end and self.predates_unclean_election:
+        if log.config.compacts and not log.state.knows_superseding_end and self.predates_unclean_election:
             return log.local_start_offset < log.log_end_offset
-        epoch, end_offset = log.superseding_end
+        epoch, end_offset = log.state.superseding_end
         return log.log_end_offset < end_offset and epoch < self.unclean_epoch
 
     def assume_superseding_end(self, high_watermark: int) -> None:
@@ -560,22 +558,23 @@ class Partition:
         A new leader's high watermark may be too low. It is reliable once it covers the records of earlier epochs.
         """
         log, epoch = self.log, self.role.leader_epoch
-        if log.knows_superseding_end:
+        if log.state.knows_superseding_end:
             return
-        log.assume_superseding_end(high_watermark, epoch)
-        epoch_start = log.log_end_offset if log.latest_epoch < epoch else log.end_offset_for_epoch(epoch - 1).end_offset
+        log.state.assume_superseding_end(high_watermark, epoch)
+        has_epoch = log.state.epochs.latest_epoch >= epoch
+        epoch_start = log.end_offset_for_epoch(epoch - 1).end_offset if has_epoch else log.log_end_offset
         if high_watermark >= epoch_start:
-            log.confirm_superseding_end()
+            log.state.confirm_superseding_end()
 
     def superseding_offset_for(self, follower: int, next_offset: int) -> int:
         """Return the superseding end that the leader gives to a follower before the batches from `next_offset` on."""
         state, log = self.leader(), self.log
         is_complete = follower in state.isr and next_offset >= state.high_watermark
-        if log.knows_superseding_end or is_complete or not log.config.compacts:
-            return log.superseding_end.end_offset
+        if log.state.knows_superseding_end or is_complete or not log.config.compacts:
+            return log.state.superseding_end.end_offset
         # Any record of an earlier epoch may be committed. An in-sync replica is not told so: if such a record is lost
         # in a clean failover, it would make the other replicas copy their logs again.
-        return max(log.superseding_end.end_offset, state.epoch_start_offset)
+        return max(log.state.superseding_end.end_offset, state.epoch_start_offset)
 
     # Full and failed disks.
 
@@ -596,7 +595,7 @@ class Partition:
 
     def _failed(self, error: LogOfflineError) -> None:
         """Handle a failed append or read: the log stays usable if only disk space or a file descriptor was missing."""
-        if self.log.offline is not None:
+        if self.log.state.offline is not None:
             self.went_offline(error)
         elif not isinstance(error, TooManyFilesError):
             self._guard.mark_full(error)

@@ -333,7 +333,7 @@ class ReplicaFetcher:
             partition=identity.partition,
             leader_epoch=following.leader_epoch,
             offset=log_.log_end_offset,
-            last_epoch=log_.latest_epoch,
+            last_epoch=log_.state.epochs.latest_epoch,
             flushed_offset=log_.flushed_offset,
             granted=self._grants.add_subscription(identity),
             waits_for_room=following.waits_for_room,
@@ -346,7 +346,7 @@ class ReplicaFetcher:
     def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
         following = self._following[identity]
         position = (following.partition.log.log_end_offset, following.partition.log.flushed_offset)
-        start_offset = following.partition.log.durable_start_offset
+        start_offset = following.partition.log.maintenance.durable_start_offset
         if not following.number or (position == following.acked and start_offset == following.acked_start_offset):
             return None
         following.acked, following.acked_start_offset = position, start_offset
@@ -407,8 +407,8 @@ class ReplicaFetcher:
 
     async def _store_start(self, partition: Partition) -> None:
         try:
-            if partition.log.durable_start_offset < partition.log.local_start_offset:
-                await partition.log.checkpoint()
+            if partition.log.maintenance.durable_start_offset < partition.log.local_start_offset:
+                await partition.log.maintenance.checkpoint()
         except OttlaError as error:
             # Otherwise the replica has left this node meanwhile, and its log is closed.
             if partition.identity in self._following:
@@ -445,7 +445,7 @@ class ReplicaFetcher:
             self._copy_again(following, "its leader has removed tombstones or transaction markers that it lacks")
             return
         with self._reporting_errors(following):
-            await log_.raise_purged_offset(purge.offset)
+            await log_.maintenance.raise_purged_offset(purge.offset)
             if self._by_number.get(number) is following:
                 following.purge_number = purge.number
                 self._subscribe_soon(following.partition.identity)
@@ -454,7 +454,7 @@ class ReplicaFetcher:
         """Note durably that the log is a partial copy until it reaches `offset`, before it gets compacted batches."""
         number = following.number
         with self._reporting_errors(following):
-            await following.partition.log.raise_superseding_end(offset, following.leader_epoch)
+            await following.partition.log.maintenance.raise_superseding_end(offset, following.leader_epoch)
             following.superseding_offset = offset
             if self._by_number.get(number) is following:
                 self._subscribe_soon(following.partition.identity)
@@ -523,9 +523,8 @@ class ReplicaFetcher:
 
     def _append(self, partition: Partition, data: PartitionDataIn) -> None:
         if len(data.batches):
-            now_ms = self._now_wall_ms()
             catches_up = partition.log.log_end_offset < data.high_watermark
-            partition.append_as_follower(data.batches, data.times or AppendTimes(now_ms, now_ms))
+            partition.append_as_follower(data.batches, data.times or AppendTimes(now_ms := self._now_wall_ms(), now_ms))
             self._replicas.request_flush(partition)
             if catches_up:
                 self._grants.used(partition.identity, len(data.batches))

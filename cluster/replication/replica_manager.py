@@ -466,8 +466,8 @@ class ReplicaManager:
         opened.damage.on_change.add(partial(self.on_damage.run, partition))
         self.partitions[identity] = partition
         self._by_log[opened] = partition
-        if opened.offline is not None:
-            partition.went_offline(opened.offline)
+        if opened.state.offline is not None:
+            partition.went_offline(opened.state.offline)
         elif opened.damage.needs_repair:
             self.on_damage.run(partition)
 
@@ -501,7 +501,7 @@ class ReplicaManager:
             self.truncations.leader_elected(partition, registration)
         # After a loss of metadata, the log may really have later epochs.
         if not partition.unconfirmed_end:
-            partition.log.reject_epochs_after(registration.leader_epoch)
+            partition.log.state.reject_epochs_after(registration.leader_epoch)
         return partition
 
     def _fetcher(self, peer: Peer) -> ReplicaFetcher:

@@ -17,8 +17,7 @@ from enum import Enum, auto
 
 import msgspec
 
-from ottla.cluster.replication.log_results import LogRead
-from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition import LogRead, Partition, TopicIdPartition
 from ottla.errors import OttlaError
 
 
@@ -59,7 +58,7 @@ class Subscription(msgspec.Struct, eq=False, kw_only=True):
     waits_for_room: bool
     """The follower's disk is full, so it accepts no records."""
     purges: int
-    """`PartitionLog.purges` when the subscription began."""
+    """`LogState.purges` when the subscription began."""
     superseding_offset: int = 0
     """As in `Subscribe`."""
     on_append: Callable[[], None]

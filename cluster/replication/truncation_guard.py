@@ -56,8 +56,10 @@ class TruncationGuard:
 
     def leader_elected(self, partition: Partition, registration: PartitionRegistration) -> None:
         """Decide about the records after the holes of a replica, now that its partition has a leader."""
-        if (holes := partition.log.end_files.unsynced) and partition not in self._holes:
-            is_unconfirmed = registration.unclean_epoch > max(partition.log.epoch_at(min(holes.values()) - 1), 0)
+        if (holes := partition.log.state.files.lost_end.unsynced) and partition not in self._holes:
+            is_unconfirmed = registration.unclean_epoch > max(
+                partition.log.state.epochs.epoch_at(min(holes.values()) - 1), 0
+            )
             self._holes[partition] = is_unconfirmed or len(registration.replicas) == 1
             self._has_holes.set()
 
@@ -76,9 +78,9 @@ class TruncationGuard:
                     self._has_holes.set()
 
     async def _resolve_holes_of(self, partition: Partition, *, must_keep: bool) -> None:
-        files, (topic_id, number) = partition.log.end_files, partition.identity
+        files, (topic_id, number) = partition.log.state.files.lost_end, partition.identity
         # The log is offline if it has failed, or was removed.
-        while files.unsynced and partition.log.offline is None:
+        while files.unsynced and partition.log.state.offline is None:
             name = next(iter(files.unsynced))
             if must_keep:
                 stray = await self._stray_logs.keep_unsynced(
@@ -104,7 +106,7 @@ def _reason_to_keep(partition: Partition, offset: int) -> str:
     """Return why the records from `offset` on may have been acknowledged, or "" if none of them was."""
     if offset >= partition.log.log_end_offset:
         return ""
-    if partition.unclean_epoch > max(partition.log.epoch_at(offset), 0):
+    if partition.unclean_epoch > max(partition.log.state.epochs.epoch_at(offset), 0):
         return "they were written before an unclean or unconfirmed election, or a recovery of the quorum"
     if offset < partition.unconfirmed_end:
         return "they were written before metadata was lost"

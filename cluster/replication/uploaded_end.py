@@ -52,8 +52,8 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
     if not remote.is_downloading:
         if partition.may_have_lost_superseding_records and len(registration.isr) + len(registration.elr) == 1:
             # A winner that does not know its superseding end may be such a copy.
-            log.assume_superseding_end(log.log_end_offset + 1, log.latest_epoch)
-        end_offset = max(log.purged_offset, log.superseding_end.end_offset)
+            log.state.assume_superseding_end(log.log_end_offset + 1, log.state.epochs.latest_epoch)
+        end_offset = max(log.state.purged_offset, log.state.superseding_end.end_offset)
         _fill(partition, range(log.log_end_offset, end_offset), epoch, now_ms)
     return True
 
@@ -69,7 +69,7 @@ def require_known_gaps(partition: Partition) -> None:
     """Raise ReplicaBehindError if a follower has the empty batches of a gap that its metadata does not list yet."""
     remote = partition.remote
     is_outdated = remote.chains and remote.leader_epoch < partition.unclean_epoch
-    if is_outdated and partition.log.epoch_at(remote.end_offset - 1) >= partition.unclean_epoch:
+    if is_outdated and partition.log.state.epochs.epoch_at(remote.end_offset - 1) >= partition.unclean_epoch:
         raise ReplicaBehindError(
             f"this replica of {partition.name} does not know its remote records yet: ask the leader"
         )
@@ -78,13 +78,18 @@ def require_known_gaps(partition: Partition) -> None:
 def diverged_offset(partition: Partition, unclean_epoch: int) -> int | None:
     """Return the first offset at which a log from before an unclean election differs from the uploaded records."""
     log, remote = partition.log, partition.remote
-    if remote.is_downloading or log.epoch_at(log.log_end_offset - 1) >= unclean_epoch or not log.damage.is_complete:
+    if (
+        remote.is_downloading
+        or log.state.epochs.epoch_at(log.log_end_offset - 1) >= unclean_epoch
+        or not log.damage.is_complete
+    ):
         return None
     # Compacted records were committed, and a stored log may lack the first batch of an epoch among them.
     offsets = range(
-        max(log.local_start_offset, log.compacted_offset, log.purged_offset), min(log.log_end_offset, remote.end_offset)
+        max(log.local_start_offset, log.compacted_offset, log.state.purged_offset),
+        min(log.log_end_offset, remote.end_offset),
     )
-    return first_difference(log.leader_epochs(), remote.epochs, offsets) if remote.chains else None
+    return first_difference(log.state.epochs.entries(), remote.epochs, offsets) if remote.chains else None
 
 
 def first_difference(local: Sequence[tuple[int, int]], remote: Sequence[tuple[int, int]], offsets: range) -> int | None:

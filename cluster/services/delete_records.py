@@ -99,8 +99,8 @@ class DeleteRecordsService:
 
 async def _store_start(partition: Partition, offset: int, timeout_s: float) -> None:
     """Make a deletion durable. Raises ReplicasTimedOutError, NotLeaderOrFollowerError and the log's errors."""
-    if partition.log.durable_start_offset < offset:
-        await partition.log.checkpoint()
+    if partition.log.maintenance.durable_start_offset < offset:
+        await partition.log.maintenance.checkpoint()
     if partition.log.config.metadata_level < LEVEL_8:
         return
     try:

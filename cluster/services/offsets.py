@@ -82,7 +82,7 @@ class OffsetService:
                 raise _not_known_yet(partition)
             if isolation is not Isolation.READ_UNCOMMITTED:
                 # Damage holds the last stable offset back, which would look like the end of the log.
-                partition.log.require_complete()
+                partition.log.state.require_complete()
                 end_offset = partition.last_stable_offset
             if spec is OffsetQuery.LATEST:
                 return OffsetFound(None, end_offset, -1, epoch)

@@ -2,8 +2,7 @@
 
 from typing import Protocol
 
-from ottla.cluster.replication.log_results import LogRead
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import LogRead, Partition
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage.log_lookup import TimestampedOffset

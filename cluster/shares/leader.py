@@ -248,7 +248,7 @@ class SharePartitionLeader:
         uploaded = [
             (epoch, offset) for epoch, offset in self.partition.remote.epochs if offset < log.local_start_offset
         ]
-        return LeaderEpochs([*uploaded, *log.leader_epochs()])
+        return LeaderEpochs([*uploaded, *log.state.epochs.entries()])
 
     async def _serve(self) -> None:
         """Expire locks and write, until the share-partition is idle. It returns at once after a deletion."""

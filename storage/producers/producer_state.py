@@ -96,20 +96,20 @@ def _is_before(sequence: int, other: int) -> bool:
 class ProducerStates:
     """All producers of one partition."""
 
-    __slots__ = ("_entries", "_rejected_producers", "_requests", "skipped", "transactions")
+    __slots__ = ("_entries", "_rejected_producers", "requests", "skipped", "transactions")
 
     def __init__(self) -> None:
         self._entries: dict[int, ProducerEntry] = {}  # By producer id, without requests.
         self._rejected_producers: dict[int, tuple[int, int]] = {}
         """The epoch and the lowest sequence with which an unknown producer was refused. It is not stored."""
-        self._requests = RequestTable()
+        self.requests = RequestTable()
         self.transactions = OpenTransactions()
         """The producer of an open transaction always has an entry."""
         self.skipped: list[range] = []
         """The damaged offsets that a replay has left out. They are not part of a snapshot."""
 
     def __len__(self) -> int:
-        return len(self._entries) + len(self._requests)
+        return len(self._entries) + len(self.requests)
 
     def __iter__(self) -> Iterator[tuple[int, ProducerEntry]]:
         """Iterate over the producers, without requests."""
@@ -119,7 +119,7 @@ class ProducerStates:
         """Return the offsets of each producer's last record and last marker, and the last offset of each request."""
         offsets = {entry.batches[-1].last_offset for entry in self._entries.values() if entry.batches}
         offsets.update(entry.last_marker.offset for entry in self._entries.values())
-        offsets.update(request.last_offset for _, request in self._requests)
+        offsets.update(request.last_offset for _, request in self.requests)
         return offsets
 
     def get(self, producer_id: int) -> ProducerEntry | None:
@@ -140,7 +140,7 @@ class ProducerStates:
                 f"{header.base_sequence}, {header.records_count} records"
             )
         if header.producer_id >= FIRST_ID:
-            return _check_request(header, self._requests.get(header.producer_id))
+            return _check_request(header, self.requests.get(header.producer_id))
         entry = self._entries.get(header.producer_id)
         if entry is None:
             if header.base_sequence:
@@ -185,7 +185,7 @@ class ProducerStates:
             return
         last_offset = base_offset + header.last_offset_delta
         if header.producer_id >= FIRST_ID:
-            self._requests.add(header.producer_id, RequestEntry(base_offset, last_offset, now_ms))
+            self.requests.add(header.producer_id, RequestEntry(base_offset, last_offset, now_ms))
             return
         entry = self._entries.get(header.producer_id)
         if entry is None:
@@ -226,28 +226,19 @@ class ProducerStates:
         ]
         for producer_id in old:
             del self._entries[producer_id]
-        return len(old) + self._requests.expire(now_ms)
-
-    def forget_requests_beyond(self, limit: int) -> None:
-        """Keep only the newest `limit` requests, or somewhat more."""
-        self._requests.forget_beyond(limit)
+        return len(old) + self.requests.expire(now_ms)
 
     @property
     def count(self) -> int:
         """The number of producers, without requests."""
         return len(self._entries)
 
-    @property
-    def requests(self) -> int:
-        """The number of requests in memory."""
-        return len(self._requests)
-
     def correct_times(self, first_ms: int, last_ms: int, by_ms: int) -> None:
         """Shift append times that were taken while the clock was wrong."""
         for entry in self._entries.values():
             if first_ms <= entry.last_append_ms <= last_ms:
                 entry.last_append_ms += by_ms
-        self._requests.correct_times(first_ms, last_ms, by_ms)
+        self.requests.correct_times(first_ms, last_ms, by_ms)
 
     def before(self, offset: int) -> "ProducerStates":
         """Return the state that a copy of the log needs if it begins at `offset`. After its batches, the copy has the
@@ -261,7 +252,7 @@ class ProducerStates:
             marker = entry.last_marker if entry.last_marker.offset < offset else NO_MARKER
             if batches or marker != NO_MARKER or producer_id in begun:
                 copy._entries[producer_id] = ProducerEntry(entry.epoch, batches, entry.last_append_ms, marker)
-        copy._requests = self._requests.before(offset)
+        copy.requests = self.requests.before(offset)
         return copy
 
     def without_requests(self) -> "ProducerStates":
@@ -273,7 +264,7 @@ class ProducerStates:
     def rewound(self, offset: int, producers: "ProducerStates") -> "ProducerStates":
         """Return the state as of an earlier offset: `producers` as they were there, and the requests before it."""
         state = ProducerStates()
-        state._entries, state._requests = dict(producers), self._requests.before(offset)
+        state._entries, state.requests = dict(producers), self.requests.before(offset)
         state.transactions, state.skipped = producers.transactions, producers.skipped
         return state
 
@@ -287,15 +278,15 @@ class ProducerStates:
                 copy._entries[producer_id] = ProducerEntry(entry.epoch, list(entry.batches), entry.last_append_ms)
             if producer_id in self.transactions.first_offsets:
                 copy.transactions.first_offsets[producer_id] = self.transactions.first_offsets[producer_id]
-            request = self._requests.get(producer_id)
+            request = self.requests.get(producer_id)
             if request is not None:
-                copy._requests.add(producer_id, request)
+                copy.requests.add(producer_id, request)
         return copy
 
     def view(self) -> dict[int, tuple[int, tuple[BatchMetadata, ...]]]:
         """Return producer id -> (epoch, batches): everything that follows from the log alone, for comparisons."""
         by_id = {pid: (entry.epoch, tuple(entry.batches)) for pid, entry in self._entries.items()}
-        by_id.update((request, (0, (_batch_of(entry),))) for request, entry in self._requests)
+        by_id.update((request, (0, (_batch_of(entry),))) for request, entry in self.requests)
         return by_id
 
     def encode(self) -> bytes:
@@ -306,11 +297,11 @@ class ProducerStates:
     def _encode_batches(self) -> bytes:
         """Return a snapshot of version 1."""
         rows = [(pid, entry.epoch, entry.last_append_ms, entry.batches) for pid, entry in self._entries.items()]
-        if not len(self._requests):
+        if not len(self.requests):
             return msgspec.msgpack.encode((1, rows))
         # An array of two: the version, and an array of this many rows, the last of which are already encoded.
         begin = b"\x92\x01" + MANY_ROWS + len(self).to_bytes(4)
-        return b"".join((begin, *map(msgspec.msgpack.encode, rows), self._requests.encode()))
+        return b"".join((begin, *map(msgspec.msgpack.encode, rows), self.requests.encode()))
 
     @classmethod
     def decode(cls, data: bytes) -> "ProducerStates":
@@ -325,8 +316,8 @@ class ProducerStates:
         if data[2:3] == MANY_ROWS:
             # The bytes 3 to 6 count the rows. The requests are cut off, so that only the others are decoded.
             requests = memoryview(data)[rows_at_end(data) :]
-            states._requests.load_rows(requests)
-            others = int.from_bytes(data[3:7]) - len(states._requests)
+            states.requests.load_rows(requests)
+            others = int.from_bytes(data[3:7]) - len(states.requests)
             data = data[:3] + others.to_bytes(4) + data[7 : len(data) - len(requests)]
         _, rows = _snapshot_decoder.decode(data)
         for producer_id, epoch, last_append_ms, batches in rows:

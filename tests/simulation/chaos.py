@@ -45,7 +45,7 @@ class LostSyncs(FaultKind):
         node.disk.failing = self._path_prefix
         await injection.hold()
         logs = node.broker.directory.logs.values() if node.broker else ()
-        has_failed = not node.alive or any(log.offline is not None for log in logs)
+        has_failed = not node.alive or any(log.state.offline is not None for log in logs)
         await injection.perform("power-cut")
         node.disk.failing = None
         await injection.perform("start")

@@ -35,7 +35,7 @@ async def _run_housekeeping(cluster: SimCluster) -> None:
     while True:
         for broker in cluster.brokers():
             for partition in broker.replicas.partitions.values():
-                await partition.log.checkpoint()
+                await partition.log.maintenance.checkpoint()
         await asyncio.sleep(rng.uniform(0, 0.002))
 
 

@@ -40,7 +40,7 @@ async def miss_a_purged_tombstone(cluster: ReplicatedTopic) -> None:
     await cluster.move_to(2, 3)
     await cluster.write(None, key="deleted")
     await compact(cluster)
-    assert cluster.replica().log.purged_offset > 8
+    assert cluster.replica().log.state.purged_offset > 8
     await cluster.change_assignment(2, 3, 1)
 
 
@@ -122,9 +122,9 @@ async def test_a_copy_from_two_leaders_has_no_aborted_record() -> None:
             await producer.add(0)
             await producer.end(commit=True)
             async with asyncio.timeout(LIMIT_S):
-                while not cluster.replica_on(3).log.purged_offset:
+                while not cluster.replica_on(3).log.state.purged_offset:
                     await compact(cluster, 1)
-            assert not cluster.replica_on(2).log.purged_offset
+            assert not cluster.replica_on(2).log.state.purged_offset
             await cluster.node(1).lose_folder()
             cluster.node(2).disk.evict(1.0)
             await cluster.start(1)
@@ -181,7 +181,7 @@ async def test_a_replica_that_ends_where_an_elected_partial_copy_ends_does_not_k
         await compact(cluster)
         await cluster.move_to(4, 5)
         partial = cluster.replica_on(5)
-        assert partial.log.purged_offset > end_offset
+        assert partial.log.state.purged_offset > end_offset
         cluster.split(4, 5)
         await cluster.write("lost", key="other")
         await until(lambda: cluster.registration.isr == (4,), LIMIT_S, "a smaller ISR")
@@ -213,7 +213,7 @@ async def copy_without_a_superseded_value(cluster: ReplicatedTopic) -> int:
     await compact(cluster)
     await cluster.move_to(4, 5)
     partial = cluster.replica_on(5)
-    assert not partial.log.purged_offset
+    assert not partial.log.state.purged_offset
     cluster.split(4, 5)
     await cluster.write("lost", key="other")
     await until(lambda: cluster.registration.isr == (4,), LIMIT_S, "a smaller ISR")

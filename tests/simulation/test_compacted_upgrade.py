@@ -145,7 +145,10 @@ async def test_a_leader_with_an_old_high_watermark_passes_on_its_whole_supersedi
         await cluster.until_in_sync(1, 5)
         await cluster.move_to(5, 2)
         log = cluster.replica_on(2).log
-        assert (log.knows_superseding_end, log.superseding_end.end_offset > superseding_offset) == (True, True)
+        assert (log.state.knows_superseding_end, log.state.superseding_end.end_offset > superseding_offset) == (
+            True,
+            True,
+        )
 
 
 async def miss_a_tombstone(cluster: ReplicatedTopic) -> None:

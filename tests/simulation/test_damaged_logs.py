@@ -284,7 +284,7 @@ async def test_a_repair_does_not_bring_back_a_key_whose_tombstone_is_gone() -> N
             # Only node 3 compacts.
             broker_of(cluster, node_id).housekeeping.compact = lambda: asyncio.sleep(0)  # type: ignore[method-assign]
         await write_keys_and_a_tombstone(cluster)
-        assert cluster.replica_on(3).log.purged_offset > 7
+        assert cluster.replica_on(3).log.state.purged_offset > 7
         await cluster.node(3).leave()
         flip(cluster, 3, 1)
         cluster.node(3).start()
@@ -368,7 +368,7 @@ async def remove_folder(cluster: ReplicatedTopic, node_id: int) -> None:
     replica = cluster.replica_on(node_id)
     await cluster.node(node_id).disk.remove(f"{TOPIC}-0")
     with pytest.raises(LogOfflineError) as raised:
-        await replica.log.checkpoint()
+        await replica.log.maintenance.checkpoint()
     replica.went_offline(raised.value)
 
 
@@ -449,7 +449,7 @@ async def test_compacted_logs_with_a_transaction_repair_each_other_in_several_se
         for number in range(30, 50):
             await cluster.write(None if number == 35 else number, key=str(number))
             await asyncio.sleep(0.1)
-        assert cluster.replica_on(1).log.purged_offset > 30
+        assert cluster.replica_on(1).log.state.purged_offset > 30
         records = await cluster.records()
         for node_id in (1, 2):
             for segment in (0, 2):
@@ -469,11 +469,11 @@ async def test_a_log_that_gets_batches_without_a_tombstone_counts_as_purged() ->
             leader, log = cluster.replica_on(1).log, cluster.replica_on(2).log
             # The purged offset rises before the segment is replaced.
             await until(lambda: all(base != 7 for base, _, _ in batches_of(leader)), LIMIT_S, "the tombstone's removal")
-            assert (log.purged_offset, log.compacted_offset > 7) == (0, True)
+            assert (log.state.purged_offset, log.compacted_offset > 7) == (0, True)
             for number in (0, -1):
                 flip(cluster, 2, number, segment=1)
             assert await scrub_all(cluster) == []
-            assert (log.purged_offset, 7 in [offset for offset, _, _ in batches_of(log)]) == (8, False)
+            assert (log.state.purged_offset, 7 in [offset for offset, _, _ in batches_of(log)]) == (8, False)
 
 
 async def test_a_copy_that_cannot_be_mixed_becomes_a_stray_log_when_the_loss_is_accepted() -> None:

@@ -52,7 +52,7 @@ async def test_a_repeated_deletion_waits_for_the_isr_too() -> None:
         for _ in range(2):
             assert isinstance((await delete(cluster, 0.1)).error, ReplicasTimedOutError)
         assert await delete(cluster) == (None, 7)
-        assert cluster.replica_on(follower).log.durable_start_offset == 7
+        assert cluster.replica_on(follower).log.maintenance.durable_start_offset == 7
 
 
 async def test_a_follower_that_hangs_is_not_waited_for_and_returns_without_the_records() -> None:
@@ -63,7 +63,7 @@ async def test_a_follower_that_hangs_is_not_waited_for_and_returns_without_the_r
         cluster.slow_down(leader, follower, 0.5)
         cluster.resume(follower)
         await cluster.until_in_sync()
-        assert cluster.replica_on(follower).log.durable_start_offset == 7
+        assert cluster.replica_on(follower).log.maintenance.durable_start_offset == 7
 
 
 async def test_a_leader_that_is_cut_off_confirms_nothing() -> None:

@@ -189,7 +189,7 @@ async def test_a_clean_stop_does_not_confirm_a_log_that_has_lost_records(change:
     async with replicated_topic((1, 2, 3)) as cluster:
         await cluster.node(1).leave()
         await cluster.fill(RECORDS[:-2])
-        await cluster.replica_on(3).log.checkpoint()
+        await cluster.replica_on(3).log.maintenance.checkpoint()
         disk = cluster.node(3).disk
         older_files = {path: content for path, content in disk.files().items() if path.startswith(f"{TOPIC}-0/")}
         await cluster.fill(RECORDS[-2:])
@@ -465,7 +465,7 @@ async def test_a_replica_that_has_forgotten_a_deletion_is_not_preferred() -> Non
         assert (await cluster.leader(TOPIC, 0).delete_records.delete(ANYBODY, TOPIC, 0, 2)).error is None
         await until(lambda: all(cluster.replica_on(node).start_offset == 2 for node in cluster.ids), 5, "the start")
         for node_id in cluster.ids:
-            await cluster.replica_on(node_id).log.checkpoint()
+            await cluster.replica_on(node_id).log.maintenance.checkpoint()
         await asyncio.gather(*map(cluster.kill, cluster.ids))
         cluster.node(1).disk.flip_bit(f"{TOPIC}-0/{log_checkpoint.FILE_NAME}", 20)
         await asyncio.gather(cluster.start(1), cluster.start(2))

@@ -58,7 +58,7 @@ async def test_a_consumer_is_not_sent_to_a_follower_that_has_deleted_its_offset(
     leader, follower = (cluster.brokers()[node - 1] for node in (leader_id, follower_id))
     (replica,) = follower.replicas.partitions.values()
     await until(lambda: replica.high_watermark == 1, 5, "the follower's high watermark")
-    replica.log.advance_local_start(1)
+    replica.log.state.advance_local_start(1)
     await target.perform("stop", follower_id)
     await target.perform("start", follower_id)
 

@@ -26,7 +26,7 @@ from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S, URL
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.test_damaged_logs import NODES, RECORDS, broker_of, flip, until_equal
-from tests.storage.batches import batch, state_of, values_of
+from tests.storage.batches import batch, values_of
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
@@ -67,7 +67,7 @@ async def forget_checksums(cluster: ReplicatedTopic, node_id: int) -> None:
 
 def has_saved_checksums(cluster: ReplicatedTopic, node_id: int) -> bool:
     saved = log_checkpoint.load(cluster.node(node_id).disk, f"{TOPIC}-0")
-    return saved is not None and len(saved.crc_sums) == len(cluster.replica_on(node_id).log.segments)
+    return saved is not None and len(saved.crc_sums) == len(cluster.replica_on(node_id).log.state.segments)
 
 
 async def lead_with(cluster: ReplicatedTopic, *replicas: int) -> None:
@@ -362,7 +362,7 @@ async def test_two_replicas_that_are_wrong_at_different_offsets_are_both_copied_
 async def test_segments_without_checksums_get_them() -> None:
     async with replicated_topic((1,), {"min.insync.replicas": "1"}) as cluster:
         await cluster.fill(range(30))
-        state_of(cluster.replica().log).roll(cluster.wall_ms())
+        cluster.replica().log.state.roll(cluster.wall_ms())
         await cluster.node(1).leave()
         await cluster.node(1).disk.remove(cluster.segment_paths(1)[0].replace(".log", ".crcindex"))
         await forget_checksums(cluster, 1)

@@ -8,7 +8,6 @@ from ottla.records.batch import iter_validated
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, decode_batch
 from ottla.storage.disk_reads import BLOCKING
-from ottla.storage.log_state import LogState
 from ottla.storage.partition_log import PartitionLog
 
 T = TypeVar("T")
@@ -45,20 +44,15 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
     return asyncio.run(coroutine)
 
 
-def state_of(log: PartitionLog) -> LogState:
-    """Return a log's internal state, for tests of its files."""
-    return log._state
-
-
 async def flush(log: PartitionLog) -> None:
     """Sync all records, like group commit."""
-    while log.dirty:
-        ticket = log.begin_flush()
+    while log.state.flush_state.dirty:
+        ticket = log.state.begin_flush()
         try:
             await log.disk.sync(ticket.files)
         except OSError as error:
-            raise log.fail_flush(ticket, error) from error
-        log.complete_flush(ticket)
+            raise log.state.fail_flush(ticket, error) from error
+        log.state.complete_flush(ticket)
 
 
 def batches_of(log: PartitionLog, *, max_bytes: int = 1 << 20) -> list[tuple[int, int, bytes]]:

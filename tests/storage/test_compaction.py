@@ -25,7 +25,7 @@ from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, values_of
 from tests.storage.poison import SAME_OFFSET, UNDECODABLE
 from tests.support.compaction import compact
 
@@ -66,11 +66,11 @@ def new_filled(disk: SimDisk, keys: int = 4) -> PartitionLog:
     log = new_log(disk)
     for number in range(15):
         if number == 6:
-            run(log.checkpoint())
+            run(log.maintenance.checkpoint())
             log.append_as_leader(batch(b"cut away", key=b"k0"), 0, NOW_MS)
             log.truncate_to(6)
         log.append_as_leader(batch(b"%d" % number, key=b"k%d" % (number % keys)), 0, NOW_MS)
-    state_of(log).roll(NOW_MS)
+    log.state.roll(NOW_MS)
     run(flush(log))
     log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=700))
     return log
@@ -182,12 +182,12 @@ def test_a_power_failure_at_any_step_loses_no_value(monkeypatch: pytest.MonkeyPa
         again = PartitionLog.open(disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)
         assert picture(again) == before
         assert again.log_end_offset == 15
-        assert again.synced_offset >= 6
+        assert again.state.flush_state.synced_offset >= 6
         run(flush(again))
         again.append_as_leader(batch(b"more", key=b"k0"), 0, NOW_MS)
         run(compact(again))
         assert picture(again) == before | {b"k0": b"more"}
-        assert segment_files(disk) == {segment.path for segment in state_of(again).segments}
+        assert segment_files(disk) == {segment.path for segment in again.state.segments}
     assert crashes > 10
 
 
@@ -220,15 +220,15 @@ def test_small_adjacent_segments_are_merged() -> None:
     log = new_filled(disk, keys=15)
     log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=10_000))
     before, times = batches_of(log), log.append_times(14)
-    assert len(state_of(log).segments) > 4
+    assert len(log.state.segments) > 4
     result = run(log.compact(high_watermark=15, now_ms=NOW_MS))
     assert result.segments > 3
-    assert [(s.base_offset, s.end_offset) for s in state_of(log).segments] == [(0, 15), (15, 15)]
+    assert [(s.base_offset, s.end_offset) for s in log.state.segments] == [(0, 15), (15, 15)]
     assert log.append_times(0) == times
     assert batches_of(log) == before
     disk.crash()
     again = PartitionLog.open(disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS + 1000)
-    assert [segment.base_offset for segment in state_of(again).segments] == [0, 15]
+    assert [segment.base_offset for segment in again.state.segments] == [0, 15]
     assert batches_of(again) == before
     assert again.append_times(0).last_ms == times.last_ms
 
@@ -236,14 +236,14 @@ def test_small_adjacent_segments_are_merged() -> None:
 def test_segments_that_shrink_are_merged_in_the_same_run() -> None:
     log = new_log(SimDisk(random.Random(0)))
     log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=2100))
-    while len(state_of(log).segments) <= 20:
+    while len(log.state.segments) <= 20:
         log.append_as_leader(batch(b"x" * 200, key=b"k%d" % (log.log_end_offset % 3)), 0, NOW_MS)
     run(flush(log))
-    run(log.checkpoint())
+    run(log.maintenance.checkpoint())
     before, end = picture(log), log.log_end_offset
-    sizes = [segment.size for segment in state_of(log).segments[:-1]]
+    sizes = [segment.size for segment in log.state.segments[:-1]]
     result = run(log.compact(high_watermark=end, now_ms=NOW_MS))
-    merged, _ = state_of(log).segments
+    merged, _ = log.state.segments
     assert picture(log) == before
     assert (result.segments, result.bytes_before) == (20, sum(sizes))
     assert result.bytes_after == merged.size < 2100
@@ -276,7 +276,7 @@ def test_more_keys_than_fit_into_memory_are_compacted_in_several_runs(monkeypatc
         run(compact(log))
         assert picture(log) == before
     assert len(records_of(log)) < 40
-    assert state_of(log).first_dirty_offset == 40
+    assert log.state.first_dirty_offset == 40
 
 
 async def cut(log: PartitionLog) -> None:
@@ -293,21 +293,21 @@ async def cut_the_last(log: PartitionLog) -> None:
 
 async def delete_records(log: PartitionLog) -> None:
     """Delete records like a DeleteRecords request, followed by retention."""
-    log.advance_local_start(9)
-    await log.checkpoint()
-    await log.delete_expired(NOW_MS, 15)
+    log.state.advance_local_start(9)
+    await log.maintenance.checkpoint()
+    await log.maintenance.delete_expired(NOW_MS, 15)
 
 
 async def begin_again(log: PartitionLog) -> None:
     """Restart the log like a follower that is behind its leader's log start."""
-    log.truncate_fully_and_start_at(100)
+    log.state.truncate_fully_and_start_at(100)
 
 
 async def append(log: PartitionLog) -> None:
     """Append a record and start a new segment."""
     log.append_as_leader(batch(b"new", key=b"k2"), 0, NOW_MS)
-    state_of(log).roll(NOW_MS)
-    await log.checkpoint()
+    log.state.roll(NOW_MS)
+    await log.maintenance.checkpoint()
 
 
 async def close(log: PartitionLog) -> None:
@@ -336,15 +336,15 @@ def test_changes_during_a_compaction_have_the_same_result_as_without_it(meanwhil
                 group.create_task(log.compact(high_watermark=15, now_ms=NOW_MS))
                 for _ in range(turns):
                     await asyncio.sleep(0)
-                swapped.append(sum(segment.name.revision for segment in state_of(log).segments))
+                swapped.append(sum(segment.name.revision for segment in log.state.segments))
                 await meanwhile(log)
 
         run(story())
         run(meanwhile(alone))
         if meanwhile is not close:
-            assert log.offline is None
-            run(log.checkpoint())
-            assert segment_files(disk) == {segment.path for segment in state_of(log).segments}
+            assert log.state.offline is None
+            run(log.maintenance.checkpoint())
+            assert segment_files(disk) == {segment.path for segment in log.state.segments}
         disk.kill()
         again = PartitionLog.open(disk, "t-0", CONFIG, clean=meanwhile is close, now_ms=NOW_MS)
         alone.disk.kill()  # type: ignore[attr-defined]
@@ -376,8 +376,8 @@ def test_compaction_needs_little_memory(tmp_path: Path) -> None:
         log.append_as_leader(data, 0, NOW_MS)
 
     async def measured() -> int:
-        state_of(log).roll(NOW_MS)
-        await log.checkpoint()
+        log.state.roll(NOW_MS)
+        await log.maintenance.checkpoint()
         tracemalloc.start()
         try:
             result = await log.compact(high_watermark=log.log_end_offset, now_ms=NOW_MS)
@@ -418,18 +418,18 @@ def test_the_active_segment_is_closed_when_it_reaches_the_maximum_compaction_lag
     log = new_log(SimDisk(random.Random(0)))
     log.reconfigure(LogConfig(cleanup_policy="compact", max_compaction_lag_ms=1000))
     log.append_as_leader(batch(b"v", key=b"k"), 0, NOW_MS)
-    log.roll_if_due(NOW_MS + 999)
-    assert len(state_of(log).segments) == 1
-    log.roll_if_due(NOW_MS + 1000)
-    assert len(state_of(log).segments) == 2
+    log.maintenance.roll_if_due(NOW_MS + 999)
+    assert len(log.state.segments) == 1
+    log.maintenance.roll_if_due(NOW_MS + 1000)
+    assert len(log.state.segments) == 2
 
 
 def test_an_unreadable_batch_is_kept_unchanged_and_reported_once() -> None:
     """Such batches are from a time when the topic was not compacted. The others are compacted."""
 
     async def compact_all(log: PartitionLog) -> CompactionResult:
-        state_of(log).roll(NOW_MS)
-        await log.checkpoint()
+        log.state.roll(NOW_MS)
+        await log.maintenance.checkpoint()
         return await log.compact(high_watermark=log.log_end_offset, now_ms=NOW_MS)
 
     log = new_log(SimDisk(random.Random(0)))
@@ -459,7 +459,7 @@ def test_a_deleted_key_stays_deleted_after_a_truncation_at_the_end_of_a_compacti
     sync_folder = log.disk.sync_folder
 
     async def truncate_after_the_swap(path: str) -> None:
-        if log.segments[0].name.revision and log.log_end_offset == 15:
+        if log.state.segments[0].name.revision and log.log_end_offset == 15:
             log.truncate_to(8)
         await sync_folder(path)
 
@@ -470,8 +470,8 @@ def test_a_deleted_key_stays_deleted_after_a_truncation_at_the_end_of_a_compacti
     for now_ms in (NOW_MS, NOW_MS + 2 * CONFIG.delete_retention_ms):
         for _ in range(10):
             log.append_as_leader(batch(b"later", key=b"k1"), 1, NOW_MS)
-        state_of(log).roll(NOW_MS)
-        run(log.checkpoint())
+        log.state.roll(NOW_MS)
+        run(log.maintenance.checkpoint())
         assert run(log.compact(high_watermark=log.log_end_offset, now_ms=now_ms)).segments
         assert b"k0" not in picture(log)
 
@@ -483,8 +483,8 @@ async def test_a_rewritten_segment_is_discarded_if_the_log_is_truncated_while_it
     for number in range(4):
         log.append_as_leader(batch(b"%d" % number, key=b"k"), 0, NOW_MS)
     # This writes the checkpoint, so the compaction waits only for the swap.
-    await log.raise_superseding_end(4, 0)
-    async with asyncio.TaskGroup() as tasks, log._maintenance.lock:
+    await log.maintenance.raise_superseding_end(4, 0)
+    async with asyncio.TaskGroup() as tasks, log.maintenance.lock:
         compaction = tasks.create_task(log.compact(high_watermark=4, now_ms=NOW_MS))
         await asyncio.sleep(1)
         log.truncate_to(1)
@@ -503,7 +503,7 @@ def test_a_run_keeps_to_its_limits() -> None:
         log.append_as_leader(batch(b"v", key=b"%d" % number), 0, NOW_MS)
     run(flush(log))
     dirty_bytes = log.dirty_bytes
-    assert dirty_bytes == log.size_bytes - log.segments[-1].size
+    assert dirty_bytes == log.size_bytes - log.state.segments[-1].size
     limits = CompactionLimits(keys_max=7, is_urgent=lambda: True)
     with patch.object(disk, "in_background", wraps=disk.in_background) as in_background:
         run(log.compact(high_watermark=20, now_ms=NOW_MS, limits=limits))

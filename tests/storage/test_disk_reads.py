@@ -56,7 +56,7 @@ async def test_only_threads_wait_for_the_disk(lost_files: tuple[str], monkeypatc
             await disk.remove(path)
     assert await log.max_timestamp(end_offset=24) == (0, NOW_MS, 0)
     results = [await read_without_blocking(partial(read, log, offset)) for offset in range(24)]
-    log.advance_local_start(7)
+    log.state.advance_local_start(7)
     assert await log.offset_for_timestamp(NOW_MS, end_offset=24) == (7, NOW_MS, 0)
     assert not blocking_reads
     assert results[7:] == [read(log, offset, BLOCKING) for offset in range(7, 24)]
@@ -81,12 +81,12 @@ def test_a_log_may_change_during_a_read(change: str, seed: int) -> None:
                 while log.log_end_offset < 24:
                     write(log, -1, b"new")
             elif change == "deletion":
-                log.advance_local_start(rng.randrange(20))
-                await log.delete_expired(NOW_MS, 24)
+                log.state.advance_local_start(rng.randrange(20))
+                await log.maintenance.delete_expired(NOW_MS, 24)
             else:
                 await log.compact(high_watermark=24, now_ms=NOW_MS)
-            await log.checkpoint()
-        assert log.offline is None
+            await log.maintenance.checkpoint()
+        assert log.state.offline is None
 
     rng = random.Random(seed)
     simulate(run())
@@ -96,14 +96,14 @@ def test_a_log_may_change_during_a_read(change: str, seed: int) -> None:
 async def test_damage_and_errors_of_a_thread_reach_the_reader() -> None:
     disk = SimDisk(random.Random(0))
     log = await evicted_log(disk)
-    disk.flip_bit(log.segments[0].path, 65)
+    disk.flip_bit(log.state.segments[0].path, 65)
     with pytest.raises(LogDamagedError):
         await read_without_blocking(partial(read, log, 0))
     disk.fail_reads = errno.EIO
     with pytest.raises(LogDamagedError, match="cannot read"):
         await read_without_blocking(partial(read, log, 10))
     assert any(10 in offsets for offsets in log.damage.ranges())
-    assert log.offline is None
+    assert log.state.offline is None
 
 
 def test_a_real_file_returns_only_what_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

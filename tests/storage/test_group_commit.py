@@ -155,11 +155,11 @@ def test_a_sync_does_not_cover_records_that_were_written_after_a_truncation() ->
     log = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig())
     log.append_as_leader(batch(b"a", b"b"), 1, NOW_MS)
     log.append_as_leader(batch(b"c", b"d"), 1, NOW_MS)
-    ticket = log.begin_flush()
+    ticket = log.state.begin_flush()
     log.truncate_to(2)
     log.append_as_leader(batch(b"x", b"y"), 2, NOW_MS)
-    log.complete_flush(ticket)
-    assert log.synced_offset == 2
+    log.state.complete_flush(ticket)
+    assert log.state.flush_state.synced_offset == 2
 
 
 def test_flush_policy_os_requests_no_sync() -> None:

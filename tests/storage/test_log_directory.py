@@ -60,7 +60,7 @@ def test_logs_keep_their_identity_after_a_restart(disk: SimDisk, how: str) -> No
         for partition in range(3):
             log = await create_log(directory, LogIdentity("my.topic-1", OLD, partition), CONFIG)
             log.append_as_leader(batch(b"%d" % partition), 0, NOW_MS)
-            await log.checkpoint()
+            await log.maintenance.checkpoint()
         if how == "close":
             await directory.close()
         elif how == "kill":
@@ -186,7 +186,7 @@ def test_the_metadata_log_is_separate_from_the_partition_logs(disk: SimDisk) -> 
     async def story() -> None:
         log = PartitionLog.create(disk, METADATA_FOLDER, CONFIG, 1, now_ms=NOW_MS)
         log.append_as_follower(batch(b"entry", base_offset=1, leader_epoch=1))
-        await log.checkpoint()
+        await log.maintenance.checkpoint()
         disk.crash()
         directory = await loaded(disk)
         assert not directory.logs
@@ -230,7 +230,7 @@ async def test_a_failed_sync_while_loading_takes_the_logs_offline(disk: SimDisk)
     with pytest.raises(LogOfflineError, match="could not be synced"):
         await directory.load(lambda _: CONFIG, now_ms=NOW_MS)
     log = directory.logs[LogKey(OLD, 0)]
-    assert log.offline is not None
+    assert log.state.offline is not None
     assert (log.flushed_offset, log.log_end_offset) == (0, 1)
 
 

@@ -23,7 +23,7 @@ from ottla.storage.log_repair import CopiedBatches
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.segment_check import MISDIRECTED_BYTES_MAX
 from ottla.storage.segment_files import REWRITTEN_FILE
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush
 from tests.support.log_repair import assert_equal, copies_from, disk_of, repair, restart, scrub, unreadable_offsets
 from tests.support.seeds import seeds
 
@@ -48,7 +48,7 @@ async def misdirect(log: PartitionLog, first: int, last: int) -> None:
 
     Only these two batches show it: the index has no CRCs.
     """
-    segment = log.segments[0]
+    segment = log.state.segments[0]
     index = OffsetIndex.decode(0, segment.index.encode(), segment.size)
     segment.use_saved(SavedIndexes(segment.size, segment.end_offset, NOW_MS, index, segment.times, None))
     await overwrite(log, first + 0.5, last + 0.5)
@@ -56,25 +56,25 @@ async def misdirect(log: PartitionLog, first: int, last: int) -> None:
 
 async def overwrite(log: PartitionLog, first: float, end: float) -> None:
     """Write another log's bytes between two positions, which are given in batches."""
-    start, stop, path = int(first * SIZE), int(end * SIZE), log.segments[0].path
+    start, stop, path = int(first * SIZE), int(end * SIZE), log.state.segments[0].path
     other = await log_of(int(end) + 1, b"x" * len(VALUE))
     disk_of(log).patch(path, start, disk_of(other).files()[path][start:stop])
 
 
 def truncated_bytes(log: PartitionLog) -> int:
-    return log.segments[0].file.size - log.segments[0].size
+    return log.state.segments[0].file.size - log.state.segments[0].size
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("start", [0, 10])
 async def test_a_truncation_does_not_hide_the_end_of_the_write(start: int, restarts: bool) -> None:
     intact, log = await log_of(30), await log_of(50)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     await misdirect(log, 5, 40)
-    log.advance_local_start(start)
+    log.state.advance_local_start(start)
     log.truncate_to(30, await log.plan_truncation(30))
     assert not log.damage.needs_repair, "the truncation has met the damage"
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     assert log.is_damaged
     log = restart(log) if restarts else log
     assert await scrub(log) == [range(max(start, 5), 30)]
@@ -85,8 +85,8 @@ async def test_a_truncation_does_not_hide_the_end_of_the_write(start: int, resta
 async def test_a_deletion_does_not_hide_the_start_of_the_write() -> None:
     intact, log = await log_of(50), await log_of(50)
     await misdirect(log, 5, 40)
-    log.advance_local_start(10)
-    await log.checkpoint()
+    log.state.advance_local_start(10)
+    await log.maintenance.checkpoint()
     assert await scrub(log) == [range(10, 41)]
     log = restart(log)
     assert await scrub(log) == [range(10, 41)]
@@ -100,7 +100,7 @@ async def test_truncated_bytes_are_removed_if_the_batches_before_them_are_intact
     if is_damaged:
         await misdirect(log, 35, 40)
     log.truncate_to(30)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     assert log.is_damaged == is_damaged
     await log.repair.check_segments(0)
     assert (log.is_damaged, truncated_bytes(log)) == (False, 0)
@@ -116,8 +116,8 @@ async def test_a_truncation_during_the_check_of_another_one_is_checked_too() -> 
         log = await log_of(50)
         await misdirect(log, 5, 25)
         log.truncate_to(40)
-        await asyncio.gather(log.checkpoint(), truncate_again(turns))
-        await log.checkpoint()
+        await asyncio.gather(log.maintenance.checkpoint(), truncate_again(turns))
+        await log.maintenance.checkpoint()
         assert await scrub(log) == [range(5, 20)], turns
 
 
@@ -127,14 +127,14 @@ async def test_the_end_of_the_write_is_not_taken_for_a_torn_write() -> None:
     for _ in range(3):
         log = restart(log)
         assert unreadable_offsets(log, intact) == list(range(5, 19))
-        await log.checkpoint()
+        await log.maintenance.checkpoint()
     await repair(log, copies_from(intact))
     assert batches_of(log) == batches_of(intact)
 
 
 async def test_a_torn_write_casts_no_doubt_on_the_batches_after_distant_damage() -> None:
     log = await log_of(7, b"o" * (MISDIRECTED_BYTES_MAX // 5))
-    disk, path = disk_of(log), log.segments[0].path
+    disk, path = disk_of(log), log.state.segments[0].path
     disk.overwrite(path, disk.files()[path][:-1])
     disk.flip_bit(path, 100)
     log = restart(log)
@@ -161,8 +161,8 @@ async def after_write(write: str, state: str) -> tuple[PartitionLog, PartitionLo
     if state == "read":
         assert not unreadable_offsets(log, intact)
     if state in ("closed", "long interval"):
-        state_of(log).roll(NOW_MS)
-    await log.checkpoint()
+        log.state.roll(NOW_MS)
+    await log.maintenance.checkpoint()
     await overwrite(log, *WRITES[write])
     if state == "long interval":
         # Reads then compare only the CRCs of the entries.
@@ -181,7 +181,7 @@ async def test_no_read_returns_a_batch_of_the_write(write: str, state: str) -> N
 
 async def test_a_log_that_starts_within_the_write_does_not_return_it() -> None:
     _, log = await after_write("tears two", "written")
-    log.advance_local_start(16)
+    log.state.advance_local_start(16)
     with pytest.raises(LogDamagedError):
         log.read(16, SIZE, end_offset=50, reads=BLOCKING)
 
@@ -215,7 +215,7 @@ async def test_a_truncation_does_not_hide_the_replaced_index_entry() -> None:
         log.truncate_to(9)
     await scrub(log)
     log.truncate_to(9)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     assert await scrub(restart(log)) == [range(6, 9)]
 
 
@@ -223,14 +223,14 @@ async def test_a_write_after_the_truncation_point_costs_no_batch() -> None:
     _, log = await after_write("tears the first", "closed")
     await scrub(log)
     log.truncate_to(7)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     assert await scrub(restart(log)) == []
 
 
 @pytest.mark.parametrize("at", [CRC_AT, SIZE // 2])
 async def test_damage_in_a_batch_with_an_index_entry_costs_no_other_batch(at: int) -> None:
     intact, log = await log_of(20), await log_of(20)
-    disk_of(log).patch(log.segments[0].path, 10 * SIZE + at, b"damage")
+    disk_of(log).patch(log.state.segments[0].path, 10 * SIZE + at, b"damage")
     assert await scrub(log) == [range(10, 11)]
     assert unreadable_offsets(log, intact) == [10]
 
@@ -239,16 +239,16 @@ async def test_the_crcs_of_another_offset_index_are_not_used() -> None:
     """An offset index was rewritten, and the file with the CRCs was left as it is."""
     log, other = await log_of(20), await log_of(19, b"x" * len(VALUE))
     for closed in log, other:
-        state_of(closed).roll(NOW_MS)
-        await closed.checkpoint()
-    path = f"{log.segments[0].stem}.crcindex"
+        closed.state.roll(NOW_MS)
+        await closed.maintenance.checkpoint()
+    path = f"{log.state.segments[0].stem}.crcindex"
     disk_of(log).overwrite(path, disk_of(other).files()[path])
     assert await scrub(restart(log)) == []
 
 
 async def test_a_truncation_while_the_indexes_are_saved_does_not_mix_their_files() -> None:
     log = await log_of(20)
-    disk, segment = disk_of(log), log.segments[0]
+    disk, segment = disk_of(log), log.state.segments[0]
     disk.sync_seconds, crcs = (0.01, 0.01), segment.index.encode_crcs()
     assert len(segment.index) > 1
     indexes = SavedIndexes(segment.size, 20, NOW_MS, segment.index, segment.times, TransactionIndex(), segment.crc_sum)
@@ -262,7 +262,7 @@ async def test_a_truncation_while_the_indexes_are_saved_does_not_mix_their_files
 async def test_a_file_with_too_few_crcs_is_not_used() -> None:
     """Release 0.4.0 wrote such a file if the segment was truncated while its indexes were saved."""
     log = await log_of(20)
-    segment = log.segments[0]
+    segment = log.state.segments[0]
     with patch.object(OffsetIndex, "encode_crcs", return_value=segment.index.encode_crcs()[8:]):
         await segment.save_indexes()
     assert index_files.load_crcs(disk_of(log), segment.stem, 0, segment.crc_sum) is None
@@ -271,14 +271,14 @@ async def test_a_file_with_too_few_crcs_is_not_used() -> None:
 @pytest.mark.parametrize("lost", ["snapshot", "timeindex"])
 async def test_the_crcs_of_a_lost_end_are_not_used_for_new_batches(lost: str) -> None:
     log = await log_of(20)
-    disk, segment = disk_of(log), log.segments[0]
+    disk, segment = disk_of(log), log.state.segments[0]
     await segment.save_indexes()
     await disk.remove(f"{segment.stem}.{lost}")
     disk.overwrite(segment.path, disk.files()[segment.path][: 8 * SIZE])
     log = restart(log)
     for _ in range(12):
         log.append_as_leader(batch(b"n" * len(VALUE)), 1, NOW_MS)
-    state_of(log).roll(NOW_MS)
+    log.state.roll(NOW_MS)
     await flush(log)
     assert await scrub(restart(log)) == []
 
@@ -295,12 +295,12 @@ async def stop_and_start(log: PartitionLog, *, clean: bool) -> PartitionLog:
 async def test_a_start_does_not_adopt_a_write_into_the_newest_segment(write: tuple[int, int], clean: bool) -> None:
     intact, log = await log_of(50), await log_of(50)
     log.reconfigure(READS_ALL_AT_START)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     await overwrite(log, *write)
     for _ in range(2):
         log = await stop_and_start(log, clean=clean)
         assert unreadable_offsets(log, intact) == list(range(1, 50))
-        await log.checkpoint()
+        await log.maintenance.checkpoint()
     await repair(log, copies_from(intact))
     assert_equal(log, intact)
 
@@ -309,7 +309,7 @@ async def test_a_log_whose_newest_batches_were_replaced_keeps_its_end_and_accept
     intact, log = await log_of(33), await log_of(20)
     log.reconfigure(READS_ALL_AT_START)
     batches = [data for _, _, data in batches_of(intact)]
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     log.append_as_follower(b"".join(batches[20:30]))
     await flush(log)
     await overwrite(log, 7, 9)
@@ -322,14 +322,14 @@ async def test_a_log_whose_newest_batches_were_replaced_keeps_its_end_and_accept
 @pytest.mark.parametrize("write", ["tears the first", "tears the last", "tears none"])
 async def test_a_start_compares_the_newest_segment_with_the_index_of_an_earlier_stop(write: str) -> None:
     intact, log = await log_of(60), await log_of(50)
-    await log.segments[0].save_indexes()
+    await log.state.segments[0].save_indexes()
     log.append_as_follower(b"".join(data for _, _, data in batches_of(intact)[50:]))
     await flush(log)
     await overwrite(log, *WRITES[write])
     for _ in range(2):
         log = restart(log)
         assert 20 in unreadable_offsets(log, intact)
-        await log.checkpoint()
+        await log.maintenance.checkpoint()
     await repair(log, copies_from(intact))
     assert_equal(restart(log), intact)
 
@@ -349,7 +349,7 @@ async def test_a_rebuilt_index_does_not_adopt_the_write(
 ) -> None:
     intact, log = await after_write(write, "closed")
     for suffix in lost:
-        await log.disk.remove(f"{log.segments[0].stem}.{suffix}")
+        await log.disk.remove(f"{log.state.segments[0].stem}.{suffix}")
     log = restart(log) if restarts else log
     for _ in range(2):
         assert set(damaged) <= set(unreadable_offsets(log, intact))
@@ -365,8 +365,8 @@ async def test_a_write_between_two_index_entries_is_damage(offset: int, damaged:
     intact, log = await log_of(48), await log_of(60 if state == "truncated" else 48)
     log.truncate_to(48)
     if state == "closed":
-        state_of(log).roll(NOW_MS)
-    await log.checkpoint()
+        log.state.roll(NOW_MS)
+    await log.maintenance.checkpoint()
     await overwrite(log, offset, offset + 1)
     log = restart(log) if state == "closed" else log
     assert offset in unreadable_offsets(log, intact)
@@ -398,13 +398,13 @@ async def test_a_truncation_does_not_adopt_a_write_between_two_index_entries() -
         log.truncate_to(9)
     await scrub(log)
     log.truncate_to(9)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     assert await scrub(restart(log)) == [range(6, 9)]
 
 
 async def test_a_repair_does_not_adopt_a_write_after_the_check() -> None:
     intact, log = await log_of(50), await log_of(50)
-    disk_of(log).flip_bit(log.segments[0].path, 100)
+    disk_of(log).flip_bit(log.state.segments[0].path, 100)
     await scrub(log)
     await overwrite(log, 22, 23)
     with pytest.raises(LogDamagedError):
@@ -422,7 +422,7 @@ async def test_a_repair_does_not_adopt_a_write_into_its_new_file() -> None:
         async for copy in copies_from(intact)(offsets):
             yield copy
 
-    disk_of(log).flip_bit(log.segments[0].path, 40 * SIZE + 100)
+    disk_of(log).flip_bit(log.state.segments[0].path, 40 * SIZE + 100)
     with pytest.raises(LogDamagedError, match="the repaired copy"):
         await repair(log, copies)
     await repair(log, copies_from(intact))
@@ -432,9 +432,9 @@ async def test_a_repair_does_not_adopt_a_write_into_its_new_file() -> None:
 async def test_the_crcs_of_other_batches_are_not_used_when_the_index_is_lost() -> None:
     log, other = await log_of(20), await log_of(20, b"x" * len(VALUE))
     for closed in log, other:
-        state_of(closed).roll(NOW_MS)
-        await closed.checkpoint()
-    stem = log.segments[0].stem
+        closed.state.roll(NOW_MS)
+        await closed.maintenance.checkpoint()
+    stem = log.state.segments[0].stem
     disk_of(log).overwrite(f"{stem}.crcindex", disk_of(other).files()[f"{stem}.crcindex"])
     await log.disk.remove(f"{stem}.index")
     assert await scrub(restart(log)) == []
@@ -444,9 +444,9 @@ async def test_the_crcs_of_other_batches_are_not_used_when_the_index_is_lost() -
 async def test_a_changed_leader_epoch_is_damage_although_the_checkpoint_is_lost(offset: int) -> None:
     """No later batch of the segment contradicts the epoch of its last one, which may have an index entry."""
     intact, log = await log_of(offset + 1), await log_of(offset + 1)
-    state_of(log).roll(NOW_MS)
-    await log.checkpoint()
-    disk_of(log).flip_bit(log.segments[0].path, offset * SIZE + 15, 1)
+    log.state.roll(NOW_MS)
+    await log.maintenance.checkpoint()
+    disk_of(log).flip_bit(log.state.segments[0].path, offset * SIZE + 15, 1)
     await log.disk.remove("t-0/log.checkpoint")
     log = restart(log)
     assert offset in unreadable_offsets(log, intact)
@@ -457,29 +457,29 @@ async def test_a_changed_leader_epoch_is_damage_although_the_checkpoint_is_lost(
 async def test_no_index_is_saved_for_batches_that_are_not_synced() -> None:
     log = await log_of(20)
     # The checkpoint syncs this file after the log.
-    state_of(log).files.lost_end.record_unsynced(0, 0, log.segments[0].file, 0)
+    log.state.files.lost_end.record_unsynced(0, 0, log.state.segments[0].file, 0)
     disk_of(log).sync_seconds = (1, 1)
-    checkpoint = asyncio.create_task(log.checkpoint())
+    checkpoint = asyncio.create_task(log.maintenance.checkpoint())
     await asyncio.sleep(0.5)
     log.append_as_leader(batch(VALUE), 1, NOW_MS)
-    state_of(log).roll(NOW_MS)
+    log.state.roll(NOW_MS)
     await checkpoint
-    segment = log.segments[0]
+    segment = log.state.segments[0]
     assert disk_of(log).durable_size(segment.path) == segment.size or not log.disk.exists(f"{segment.stem}.crcindex")
 
 
 async def test_batches_that_follow_those_without_checksums_have_sums() -> None:
     intact, log = await log_of(30), await log_of(20)
-    await log.segments[0].save_indexes()
+    await log.state.segments[0].save_indexes()
     await log.close()
-    await log.disk.remove(f"{log.segments[0].stem}.crcindex")
+    await log.disk.remove(f"{log.state.segments[0].stem}.crcindex")
     saved = log_checkpoint.load(log.disk, "t-0")
     assert saved is not None
     await log_checkpoint.save(log.disk, "t-0", replace(saved, crc_sums={}, fingerprints={}))
     log = PartitionLog.open(log.disk, "t-0", CONFIG, clean=True, now_ms=NOW_MS, repairable=True)
     log.append_as_follower(b"".join(data for _, _, data in batches_of(intact)[20:]))
     assert (await scrub(log), unreadable_offsets(log, intact)) == ([], [])
-    active = log.segments[-1]
+    active = log.state.segments[-1]
     disk_of(log).patch(active.path, active.size - SIZE, batch(b"x" * len(VALUE), base_offset=29, leader_epoch=1))
     assert 29 in unreadable_offsets(log, intact)
 
@@ -498,15 +498,15 @@ async def test_stale_sums_and_indexes_cause_no_alarm(seed: int) -> None:
                 log.truncate_to(max(0, log.log_end_offset - rng.randrange(12)))
                 synced = min(synced, log.log_end_offset)
             case "checkpoint" | "save" as step:
-                await log.checkpoint()
+                await log.maintenance.checkpoint()
                 synced = log.log_end_offset
                 if step == "save":
-                    await log.segments[-1].save_indexes()
+                    await log.state.segments[-1].save_indexes()
             case "crash":
                 log = restart(log)
             case _:
                 suffix = rng.choice(["index", "timeindex", "crcindex"])
-                await log.disk.remove(f"{rng.choice(log.segments).stem}.{suffix}")
+                await log.disk.remove(f"{rng.choice(log.state.segments).stem}.{suffix}")
         assert log.log_end_offset >= synced
         batches_of(log)
         # A torn write in truncated bytes makes their segment suspect.
@@ -522,7 +522,7 @@ async def test_each_state_of_damage_applies_only_to_its_offsets() -> None:
         return [offset for offset in range(10) if state in log.damage.states(offset, offset + 1)]
 
     assert not log.damage.states()
-    disk_of(log).flip_bit(log.segments[0].path, 2 * SIZE + 100)
+    disk_of(log).flip_bit(log.state.segments[0].path, 2 * SIZE + 100)
     with pytest.raises(LogDamagedError):
         log.read(2, SIZE, end_offset=10, reads=BLOCKING)
     assert offsets_in(DamageState.SUSPECT) == list(range(10))
@@ -531,6 +531,6 @@ async def test_each_state_of_damage_applies_only_to_its_offsets() -> None:
     log.damage.contest(range(6, 7))
     log.damage.contest(range(4, 5))
     assert [offsets_in(state) for state in DamageState] == [[], [2], [8, 9], [4, 5, 6]]
-    log.advance_local_start(3)
+    log.state.advance_local_start(3)
     log.damage.settle_before(7)
     assert log.damage.states() == {DamageState.INCOMPLETE}

@@ -18,7 +18,7 @@ from ottla.storage.producers import recent_snapshots
 from ottla.storage.producers.recent_snapshots import INTERVAL, REPLAYED_PER_REMOVED, RecentSnapshots
 from ottla.storage.producers.request_ids import id_of
 from ottla.storage.work_steps import run_steps
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush
 from tests.support.log_repair import assert_equal, copies_from, disk_of, repair, restart, scrub, unreadable_offsets
 from tests.support.seeds import seeds
 from tests.support.transactional_logs import end, write
@@ -68,7 +68,7 @@ def log_of(count: int, config: LogConfig = CONFIG, seed: int = 0) -> PartitionLo
 
 async def checkpointed(count: int = OLD) -> PartitionLog:
     log = log_of(count)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     return log
 
 
@@ -81,15 +81,15 @@ def copy_of(log: PartitionLog) -> PartitionLog:
 
 
 def index_path(log: PartitionLog) -> str:
-    return f"{log.segments[0].stem}.activeindex"
+    return f"{log.state.segments[0].stem}.activeindex"
 
 
 @pytest.mark.parametrize("then", ["nothing", "a roll", "a torn write", "a hole", "a truncation", "an older truncation"])
 async def test_a_start_reads_only_what_was_appended_since_the_checkpoint(then: str, batches_read: BatchesRead) -> None:
     log, end_offset = grow(await checkpointed(), 50), OLD + 50
-    path = log.segments[0].path
+    path = log.state.segments[0].path
     if then == "a roll":
-        state_of(log).roll(NOW_MS)
+        log.state.roll(NOW_MS)
     elif then.endswith("truncation"):
         end_offset = OLD + 20 if then == "a truncation" else OLD - 20
         log.truncate_to(end_offset)
@@ -102,7 +102,7 @@ async def test_a_start_reads_only_what_was_appended_since_the_checkpoint(then: s
     batches_read()
     log = restart(log)
     assert batches_read() < FEW
-    await grow(log, 30).checkpoint()
+    await grow(log, 30).maintenance.checkpoint()
     assert_equal(log, log_of(end_offset + 30))
     assert await scrub(log) == []
 
@@ -114,7 +114,7 @@ async def test_the_work_of_a_truncation_depends_on_what_it_removes(removed: int,
     log.truncate_to(OLD - removed, await log.plan_truncation(OLD - removed))
     assert batches_read() < FEW + REPLAYED_PER_REMOVED * removed
     assert_equal(log, log_of(OLD - removed))
-    assert (log.segments[0].max_timestamp, log.segments[0].max_timestamp_offset) == (NOW_MS, 0)
+    assert (log.state.segments[0].max_timestamp, log.state.segments[0].max_timestamp_offset) == (NOW_MS, 0)
 
 
 @pytest.mark.parametrize("appended_since_checkpoint", [0, 5, 2000])
@@ -142,9 +142,9 @@ async def test_a_snapshot_of_truncated_records_is_not_used() -> None:
     saved = log_checkpoint.load(log.disk, "t-0")
     assert saved is not None
     assert INTERVAL in [snapshot.offset for snapshot in saved.snapshots]
-    stale, segments = RecentSnapshots(saved.snapshots), log.segments[:-1]
-    producers = run_steps(rewind_producers(segments, INTERVAL + 10, NOW_MS, stale, state_of(log).producers))
-    assert producers.view() == state_of(copy_of(log)).producers.view()
+    stale, segments = RecentSnapshots(saved.snapshots), log.state.segments[:-1]
+    producers = run_steps(rewind_producers(segments, INTERVAL + 10, NOW_MS, stale, log.state.producers))
+    assert producers.view() == copy_of(log).state.producers.view()
     copy = copy_of(log)
     assert_equal(restart(log), copy)
 
@@ -152,15 +152,15 @@ async def test_a_snapshot_of_truncated_records_is_not_used() -> None:
 def test_a_log_keeps_few_snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recent_snapshots, "INTERVAL", 1)
     log = log_of(OLD)
-    assert 5 < len(list(state_of(log).snapshots)) < 15
+    assert 5 < len(list(log.state.snapshots)) < 15
     monkeypatch.setattr(recent_snapshots, "BYTES_MAX", 1)
-    assert len(list(state_of(grow(log, 2)).snapshots)) == 2
+    assert len(list(grow(log, 2).state.snapshots)) == 2
 
 
 @pytest.mark.parametrize("lost_bytes", [1, SIZE, 100 * SIZE, OLD * SIZE])
 async def test_a_start_notices_a_file_that_is_shorter_than_its_checkpoint(lost_bytes: int) -> None:
     log = await checkpointed()
-    path = log.segments[0].path
+    path = log.state.segments[0].path
     disk_of(log).overwrite(path, disk_of(log).files()[path][:-lost_bytes])
     log = restart(log)
     assert log.lost_end
@@ -170,7 +170,7 @@ async def test_a_start_notices_a_file_that_is_shorter_than_its_checkpoint(lost_b
 @pytest.mark.parametrize("byte", [7, 11, 15, SIZE - 1], ids=["offset", "length", "leader epoch", "record"])
 async def test_a_start_verifies_the_last_batch_before_the_checkpoint(byte: int) -> None:
     log = await checkpointed(200)
-    disk_of(log).flip_bit(log.segments[0].path, 199 * SIZE + byte)
+    disk_of(log).flip_bit(log.state.segments[0].path, 199 * SIZE + byte)
     log = restart(log)
     assert (log.lost_end, log.log_end_offset) == (True, 199)
 
@@ -179,14 +179,14 @@ async def test_a_start_that_finds_damage_checks_the_whole_segment() -> None:
     log = grow(await checkpointed(200), 20)
     await flush(log)
     for offset in (50, 210):
-        disk_of(log).flip_bit(log.segments[0].path, offset * SIZE + SIZE - 1)
+        disk_of(log).flip_bit(log.state.segments[0].path, offset * SIZE + SIZE - 1)
     assert restart(log).damage.ranges() == [range(50, 211)]
 
 
 @pytest.mark.parametrize("finder", ["a read", "the scrub"])
 async def test_earlier_damage_is_found_as_in_a_closed_segment(finder: str) -> None:
     log, intact = await checkpointed(200), log_of(200)
-    disk_of(log).flip_bit(log.segments[0].path, 50 * SIZE + SIZE - 1)
+    disk_of(log).flip_bit(log.state.segments[0].path, 50 * SIZE + SIZE - 1)
     log = restart(log)
     if finder == "a read":
         assert 50 in unreadable_offsets(log, intact)
@@ -204,21 +204,21 @@ async def test_each_start_finds_the_replaced_batches_that_the_first_has_found() 
     log, other = await checkpointed(200), log_of(0)
     for _ in range(200):
         other.append_as_leader(batch(b"x"), 1, NOW_MS)
-    path = log.segments[0].path
+    path = log.state.segments[0].path
     disk_of(log).patch(path, 170 * SIZE, disk_of(other).files()[path][170 * SIZE : 198 * SIZE])
     for _ in range(2):
         log = restart(log)
         (damaged,) = await scrub(log)
         assert 150 < damaged.start <= 170 < 198 <= damaged.stop
-        await log.checkpoint()
+        await log.maintenance.checkpoint()
 
 
 async def test_a_log_that_does_not_resume_at_its_checkpoint_is_checked_from_its_start() -> None:
     """The metadata log is such a log."""
     config = replace(CONFIG, resumes_at_checkpoint=False)
     log = log_of(200, config)
-    await log.checkpoint()
-    disk_of(log).flip_bit(log.segments[0].path, SIZE - 1)
+    await log.maintenance.checkpoint()
+    disk_of(log).flip_bit(log.state.segments[0].path, SIZE - 1)
     with pytest.raises(OttlaError, match="offsets 0 to 0 are lost"):
         PartitionLog.open(log.disk, "t-0", config, clean=False, now_ms=NOW_MS)
 
@@ -231,12 +231,12 @@ async def test_a_lost_index_file_costs_at_most_one_long_start(fault: str, batche
     else:
         await log.disk.remove(index_path(log))
     if fault == "removed while the node runs":
-        await grow(log, 500).checkpoint()
+        await grow(log, 500).maintenance.checkpoint()
     else:
         log = restart(log)
-        assert log.recovery_cost > OLD
-    assert log.checkpoint_is_due(NOW_MS)
-    await log.checkpoint()
+        assert log.state.recovery_cost > OLD
+    assert log.maintenance.checkpoint_is_due(NOW_MS)
+    await log.maintenance.checkpoint()
     batches_read()
     log = restart(log)
     assert batches_read() < FEW
@@ -248,25 +248,25 @@ async def test_a_disk_without_room_for_the_index_still_gets_a_checkpoint() -> No
     for _ in range(1000):
         log.append_as_leader(batch(b"v"), 1, NOW_MS)
     disk_of(log).capacity = disk_of(log).used_bytes() + 2000
-    log.advance_local_start(10)
-    await log.checkpoint()
+    log.state.advance_local_start(10)
+    await log.maintenance.checkpoint()
     assert restart(log).local_start_offset == 10
 
 
 async def test_a_checkpoint_adds_to_the_index_and_an_idle_log_writes_none() -> None:
     log, steps = await checkpointed(), list[str]()
     before = disk_of(log).files()[index_path(log)]
-    assert grow(log, 1000).recovery_cost == 1000
-    await log.checkpoint()
+    assert grow(log, 1000).state.recovery_cost == 1000
+    await log.maintenance.checkpoint()
     after = disk_of(log).files()[index_path(log)]
     assert after.startswith(before)
     assert len(before) < len(after) < 1.4 * len(before)
-    assert (log.recovery_cost, log.checkpoint_is_due(NOW_MS + 10**10)) == (0, False)
+    assert (log.state.recovery_cost, log.maintenance.checkpoint_is_due(NOW_MS + 10**10)) == (0, False)
     disk_of(log).on_step = steps.append
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     assert steps == []
-    state_of(log).roll(NOW_MS)
-    await log.checkpoint()
+    log.state.roll(NOW_MS)
+    await log.maintenance.checkpoint()
     assert not log.disk.exists(index_path(log))
 
 
@@ -275,7 +275,7 @@ async def test_a_checkpoint_adds_to_the_index_and_an_idle_log_writes_none() -> N
 async def test_a_power_cut_during_a_checkpoint_damages_nothing(fatal_step: int, seed: int) -> None:
     """The steps sync the records, the index and the checkpoint. The power fails before one, or after the last."""
     log, steps = log_of(400, seed=seed), list[str]()
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
 
     def on_step(step: str) -> None:
         steps.append(step)
@@ -284,7 +284,7 @@ async def test_a_power_cut_during_a_checkpoint_damages_nothing(fatal_step: int, 
 
     disk_of(log).on_step = on_step
     try:
-        await grow(log, 400).checkpoint()
+        await grow(log, 400).maintenance.checkpoint()
     except OttlaError:
         assert len(steps) == fatal_step
     disk_of(log).on_step = None
@@ -293,7 +293,7 @@ async def test_a_power_cut_during_a_checkpoint_damages_nothing(fatal_step: int, 
         assert not log.lost_end
         assert log.log_end_offset >= (400 if fatal_step == 1 else 800)
         assert_equal(log, log_of(log.log_end_offset))
-        await grow(log, 400).checkpoint()
+        await grow(log, 400).maintenance.checkpoint()
 
 
 @pytest.mark.parametrize("seed", seeds(40))
@@ -301,12 +301,12 @@ async def test_a_log_equals_its_copy_whatever_happens_to_it(seed: int, monkeypat
     monkeypatch.setattr(recent_snapshots, "INTERVAL", 4)
     rng = random.Random(seed)
     log = log_of(0, replace(CONFIG, index_interval_bytes=rng.choice((0, 200, 1000)), segment_bytes=8000), seed)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     for _ in range(25):
         for _ in range(rng.randrange(25)):
             _append_any_batch(log, rng)
         if rng.random() < 0.5:
-            await log.checkpoint()
+            await log.maintenance.checkpoint()
         if rng.random() < 0.4:
             log.truncate_to(max(0, log.log_end_offset - rng.randrange(30)))
         if rng.random() < 0.5:

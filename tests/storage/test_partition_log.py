@@ -23,10 +23,9 @@ from ottla.storage.errors import (
 )
 from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.log_config import MAX_MESSAGE_BYTES, LogConfig
-from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.errors import OutOfOrderSequenceError
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, values_of
 from tests.storage.poison import UNDECODABLE, edited
 
 
@@ -80,12 +79,12 @@ def test_the_first_batch_may_exceed_max_bytes_unless_that_is_disabled(log: Parti
 
 def test_offsets_outside_the_log_are_rejected(log: PartitionLog) -> None:
     fill(log, 2)
-    log.advance_local_start(1)
+    log.state.advance_local_start(1)
     for offset in (-1, 0, 5):
         with pytest.raises(OffsetOutOfRangeError, match=f"offset {offset} is outside 1 to 4"):
             log.read(offset, 100, end_offset=4, reads=BLOCKING)
     with pytest.raises(OffsetOutOfRangeError):
-        log.advance_local_start(5)
+        log.state.advance_local_start(5)
 
 
 def damaged(data: bytes) -> bytes:
@@ -115,7 +114,7 @@ def test_a_request_with_an_invalid_batch_is_rejected_as_a_whole(error: type[Exce
     for buffer in (data, batch(b"good") + data if data else data):
         with pytest.raises(error):
             log.append_as_leader(buffer, 0, NOW_MS)
-    assert (log.log_end_offset, log.size_bytes, len(state_of(log).producers)) == (0, 0, 0)
+    assert (log.log_end_offset, log.size_bytes, len(log.state.producers)) == (0, 0, 0)
 
 
 def test_the_error_for_a_long_batch_recommends_only_a_limit_that_is_possible() -> None:
@@ -146,7 +145,7 @@ def test_a_follower_has_the_same_bytes_as_its_leader(disk: SimDisk, log: Partiti
         data = log.read(follower.log_end_offset, 250, end_offset=log.log_end_offset, reads=BLOCKING)
         follower.append_as_follower(data)
     assert batches_of(follower) == batches_of(log)
-    assert state_of(follower).epochs.entries() == state_of(log).epochs.entries() == [(1, 0), (3, 20)]
+    assert follower.state.epochs.entries() == log.state.epochs.entries() == [(1, 0), (3, 20)]
 
 
 def test_a_follower_of_a_compacted_log_keeps_the_gaps(disk: SimDisk, log: PartitionLog) -> None:
@@ -167,20 +166,20 @@ def test_an_epoch_without_records_is_replaced_by_an_older_one(log: PartitionLog)
     assert log.end_offset_for_epoch(3) == EpochEnd(3, 2)
     log.truncate_to(2)
     log.append_as_follower(batch(b"late", base_offset=2, leader_epoch=4))
-    assert state_of(log).epochs.entries() == [(3, 0), (4, 2)]
+    assert log.state.epochs.entries() == [(3, 0), (4, 2)]
     assert len(values_of(log)) == 3
 
 
 def test_a_metadata_log_may_start_at_any_offset_and_has_terms_as_epochs(disk: SimDisk) -> None:
     log = PartitionLog.create(disk, "metadata", LogConfig(), start_offset=1001)
     log.append_as_follower(batch(b"entry", base_offset=1001, leader_epoch=7))
-    assert (log.local_start_offset, log.log_end_offset, log.epoch_at(1001)) == (1001, 1002, 7)
-    log.truncate_fully_and_start_at(5000)
-    assert (log.local_start_offset, log.log_end_offset, log.latest_epoch) == (5000, 5000, -1)
+    assert (log.local_start_offset, log.log_end_offset, log.state.epochs.epoch_at(1001)) == (1001, 1002, 7)
+    log.state.truncate_fully_and_start_at(5000)
+    assert (log.local_start_offset, log.log_end_offset, log.state.epochs.latest_epoch) == (5000, 5000, -1)
     run(flush(log))
     disk.crash()
     again = PartitionLog.open(disk, "metadata", LogConfig(), clean=False, now_ms=NOW_MS)
-    assert (again.local_start_offset, again.log_end_offset, again.latest_epoch) == (5000, 5000, -1)
+    assert (again.local_start_offset, again.log_end_offset, again.state.epochs.latest_epoch) == (5000, 5000, -1)
 
 
 def test_lookups_by_time_find_the_first_record(log: PartitionLog) -> None:
@@ -191,7 +190,7 @@ def test_lookups_by_time_find_the_first_record(log: PartitionLog) -> None:
             assert found == (number * 2 + delta, NOW_MS + number * 10 + delta, 2)
     assert run(log.offset_for_timestamp(NOW_MS + 10_000, end_offset=60)) is None
     assert run(log.offset_for_timestamp(NOW_MS + 290, end_offset=58)) is None
-    log.advance_local_start(11)
+    log.state.advance_local_start(11)
     assert run(log.offset_for_timestamp(0, end_offset=60)) == (11, NOW_MS + 51, 2)
 
 
@@ -247,13 +246,13 @@ def test_a_retry_of_several_batches_is_recognized_as_a_whole(log: PartitionLog) 
 def test_segments_roll_by_size_and_by_age(disk: SimDisk) -> None:
     log = PartitionLog.create(disk, "t-0", LogConfig(segment_bytes=200, segment_ms=1000))
     fill(log, 3, step_ms=0)
-    assert len(state_of(log).segments) == 2
+    assert len(log.state.segments) == 2
     log.append_as_leader(batch(b"late"), 0, NOW_MS + 1000)
-    assert len(state_of(log).segments) == 3
-    log.roll_if_due(NOW_MS + 1500)
-    assert len(state_of(log).segments) == 3
-    log.roll_if_due(NOW_MS + 2000)
-    assert len(state_of(log).segments) == 4
+    assert len(log.state.segments) == 3
+    log.maintenance.roll_if_due(NOW_MS + 1500)
+    assert len(log.state.segments) == 3
+    log.maintenance.roll_if_due(NOW_MS + 2000)
+    assert len(log.state.segments) == 4
 
 
 def test_a_log_without_appends_frees_the_space_of_deleted_records(disk: SimDisk) -> None:
@@ -262,18 +261,18 @@ def test_a_log_without_appends_frees_the_space_of_deleted_records(disk: SimDisk)
     """
     log = PartitionLog.create(disk, "t-0", LogConfig())
     fill(log, 3, step_ms=0)
-    log.roll_if_due(NOW_MS)
-    assert len(state_of(log).segments) == 1
-    log.advance_local_start(log.log_end_offset)
-    log.roll_if_due(NOW_MS)
-    assert expired_segments(state_of(log), NOW_MS, log.log_end_offset) == state_of(log).segments[:1]
+    log.maintenance.roll_if_due(NOW_MS)
+    assert len(log.state.segments) == 1
+    log.state.advance_local_start(log.log_end_offset)
+    log.maintenance.roll_if_due(NOW_MS)
+    assert log.maintenance.expired_segments(NOW_MS, log.log_end_offset) == log.state.segments[:1]
 
 
 def test_unloaded_indexes_are_loaded_again_when_needed(log: PartitionLog) -> None:
     fill(log, 40)
-    run(log.checkpoint())
-    run(log.checkpoint())
-    assert any(segment._index is None for segment in state_of(log).segments)
+    run(log.maintenance.checkpoint())
+    run(log.maintenance.checkpoint())
+    assert any(segment._index is None for segment in log.state.segments)
     assert len(values_of(log)) == 80
     assert run(log.offset_for_timestamp(NOW_MS + 100, end_offset=80)) is not None
 
@@ -281,9 +280,9 @@ def test_unloaded_indexes_are_loaded_again_when_needed(log: PartitionLog) -> Non
 def test_flush_policy_os_acknowledges_at_once_but_tracks_syncs(disk: SimDisk) -> None:
     log = PartitionLog.create(disk, "t-0", LogConfig(flush="os"))
     fill(log, 2)
-    assert (log.flushed_offset, log.synced_offset, log.needs_flush) == (4, 0, False)
-    run(log.checkpoint())
-    assert log.synced_offset == 4
+    assert (log.flushed_offset, log.state.flush_state.synced_offset, log.needs_flush) == (4, 0, False)
+    run(log.maintenance.checkpoint())
+    assert log.state.flush_state.synced_offset == 4
 
 
 def test_after_a_crash_unsynced_records_do_not_count_as_flushed(disk: SimDisk) -> None:
@@ -319,7 +318,7 @@ def test_a_full_index_starts_a_new_segment(disk: SimDisk) -> None:
     config = LogConfig(index_interval_bytes=0, segment_index_bytes=32)
     log = PartitionLog.create(disk, "t-0", config)
     fill(log, 20)
-    assert [len(segment.index) for segment in state_of(log).segments] == [4, 4, 4, 4]
+    assert [len(segment.index) for segment in log.state.segments] == [4, 4, 4, 4]
     assert len(values_of(log)) == 40
 
 
@@ -329,25 +328,25 @@ def test_a_log_that_starts_within_a_batch_is_the_same_after_a_crash() -> None:
     for sequence in (0, 3):
         data = batch(b"a", b"b", b"c", producer_id=sequence, base_sequence=0)
         leader.append_as_leader(data, 0, NOW_MS)
-    leader.advance_local_start(4)
+    leader.state.advance_local_start(4)
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig())
-    log.truncate_fully_and_start_at(4, leader.producers_before(4))
+    log.state.truncate_fully_and_start_at(4, leader.state.producers.before(4))
     log.append_as_follower(leader.read(4, 1, end_offset=6, reads=BLOCKING))
-    assert log.checkpoint_is_due(NOW_MS)
-    run(log.checkpoint())
-    assert not log.checkpoint_is_due(NOW_MS)
+    assert log.maintenance.checkpoint_is_due(NOW_MS)
+    run(log.maintenance.checkpoint())
+    assert not log.maintenance.checkpoint_is_due(NOW_MS)
     disk.crash()
     again = PartitionLog.open(disk, "t-0", LogConfig(), clean=False, now_ms=NOW_MS)
     assert (again.local_start_offset, again.log_end_offset) == (4, 6)
-    assert state_of(again).producers.view() == state_of(leader).producers.view()
+    assert again.state.producers.view() == leader.state.producers.view()
     assert values_of(again) == [b"b", b"c"]
 
 
 def test_a_failed_start_within_a_batch_leaves_an_empty_log() -> None:
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig())
-    log.truncate_fully_and_start_at(4)
+    log.state.truncate_fully_and_start_at(4)
     disk.capacity = disk.used_bytes()
     data = batch(b"a", b"b", b"c", base_offset=3, leader_epoch=0)
     with pytest.raises(CorruptBatchError):
@@ -357,7 +356,7 @@ def test_a_failed_start_within_a_batch_leaves_an_empty_log() -> None:
         log.append_as_follower(data)
     assert (log.local_start_offset, log.log_end_offset) == (3, 3)
     disk.capacity = None
-    log.truncate_fully_and_start_at(4)
+    log.state.truncate_fully_and_start_at(4)
     log.append_as_follower(data)
     assert (log.local_start_offset, log.log_end_offset) == (4, 6)
 
@@ -392,8 +391,8 @@ def test_a_truncation_at_the_log_start_leaves_an_empty_log(disk: SimDisk, offset
     log = PartitionLog.create(disk, "t-0", LogConfig())
     first, second = (batch(b"a", b"b", b"c", producer_id=1, base_sequence=sequence) for sequence in (0, 3))
     log.append_as_leader(first + second, 0, NOW_MS)
-    log.advance_local_start(4)
-    run(log.checkpoint())
+    log.state.advance_local_start(4)
+    run(log.maintenance.checkpoint())
     log.truncate_to(offset)
     run(flush(log))
     disk.crash()
@@ -415,5 +414,5 @@ def test_a_truncation_that_cannot_read_changes_nothing(disk: SimDisk, log: Parti
 
 def test_the_truncation_point_at_the_end_of_a_segment_keeps_all_of_it(log: PartitionLog) -> None:
     fill(log, 3)
-    (segment,) = log.segments
+    (segment,) = log.state.segments
     assert segment.truncation_point(6) == (6, segment.size)

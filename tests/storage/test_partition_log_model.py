@@ -19,7 +19,7 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.producers.request_ids import id_of
 from ottla.storage.work_steps import run_steps
-from tests.storage.batches import NOW_MS, batch, batches_of, epochs_in, state_of
+from tests.storage.batches import NOW_MS, batch, batches_of, epochs_in
 from tests.support.seeds import scaled
 
 Batches = tuple[tuple[int, int, bytes], ...]
@@ -79,7 +79,7 @@ class LogMachine(RuleBasedStateMachine):
     @rule(producer=st.integers(1, 2), records=st.integers(1, 3), retry=st.booleans())
     def append_idempotent(self, producer: int, records: int, retry: bool) -> None:
         """Append a batch of an idempotent producer. A retry must be recognized."""
-        entry = state_of(self.log).producers.get(producer)
+        entry = self.log.state.producers.get(producer)
         sequence = 0 if entry is None else entry.last_sequence + 1
         self.count += 1
         values = [b"%d" % self.count] * records
@@ -118,10 +118,10 @@ class LogMachine(RuleBasedStateMachine):
         """Run one round of group commit. After a new segment, two rounds are needed to sync the whole log."""
         if not self.log.needs_flush:
             return
-        ticket = self.log.begin_flush()
+        ticket = self.log.state.begin_flush()
         self.run(self.disk.sync(ticket.files))
-        self.log.complete_flush(ticket)
-        if not self.log.dirty:
+        self.log.state.complete_flush(ticket)
+        if not self.log.state.flush_state.dirty:
             self.all_durable()
         else:
             flushed = self.log.flushed_offset
@@ -133,14 +133,14 @@ class LogMachine(RuleBasedStateMachine):
         """Truncate the log during a sync, which then does not cover later records."""
         if not self.log.needs_flush or self.end <= self.log_start:
             return
-        ticket = self.log.begin_flush()
+        ticket = self.log.state.begin_flush()
         at = data.draw(st.integers(self.log_start, self.end))
         sync = self.loop.create_task(self.disk.sync(ticket.files))
         self.loop.run_until_complete(asyncio.sleep(0))
         self.cut_at(at)
         self.append(1, 5, bump=True)
         self.run(_wait(sync))
-        self.log.complete_flush(ticket)
+        self.log.state.complete_flush(ticket)
         assert self.log.flushed_offset <= max(at, self.log_start)
 
     @rule(data=st.data())
@@ -160,7 +160,7 @@ class LogMachine(RuleBasedStateMachine):
     def start_again(self, ahead: int) -> None:
         """Restart the log at a higher offset, like a follower behind its leader's log start, or a snapshot."""
         offset = self.end + ahead
-        self.log.truncate_fully_and_start_at(offset)
+        self.log.state.truncate_fully_and_start_at(offset)
         self.sync()
         self.model, self.end, self.log_start, self.durable_start = (), offset, offset, offset
         self.all_durable()
@@ -168,12 +168,12 @@ class LogMachine(RuleBasedStateMachine):
     @rule()
     def roll(self) -> None:
         """Start a new segment."""
-        state_of(self.log).roll(NOW_MS)
+        self.log.state.roll(NOW_MS)
 
     @rule()
     def checkpoint(self) -> None:
         """Write a checkpoint, after which everything is durable."""
-        self.run(self.log.checkpoint())
+        self.run(self.log.maintenance.checkpoint())
         self.all_durable()
         self.durable_start = self.log_start
 
@@ -181,8 +181,8 @@ class LogMachine(RuleBasedStateMachine):
     def delete_records(self, data: st.DataObject) -> None:
         """Increase the log start offset, and delete the segments below it."""
         self.log_start = data.draw(st.integers(self.log_start, self.end))
-        self.log.advance_local_start(self.log_start)
-        if self.run(self.log.delete_expired(NOW_MS, self.log.flushed_offset)):
+        self.log.state.advance_local_start(self.log_start)
+        if self.run(self.log.maintenance.delete_expired(NOW_MS, self.log.flushed_offset)):
             self.all_durable()
             self.durable_start = self.log_start
 
@@ -191,13 +191,13 @@ class LogMachine(RuleBasedStateMachine):
         """Copy the log to a new follower, which starts at the log start offset, possibly within a batch."""
         start, times = self.log.local_start_offset, AppendTimes(NOW_MS, NOW_MS)
         copy = PartitionLog.create(SimDisk(self.rng), FOLDER, self.config)
-        copy.truncate_fully_and_start_at(start, self.log.producers_before(start))
+        copy.state.truncate_fully_and_start_at(start, self.log.state.producers.before(start))
         while copy.log_end_offset < self.end:
             data = self.log.read(copy.log_end_offset, 1, end_offset=self.end, reads=BLOCKING)
             copy.append_as_follower(data, times)
             assert copy.local_start_offset == start
         assert batches_of(copy) == batches_of(self.log)
-        assert state_of(copy).producers.view() == state_of(self.log).producers.view()
+        assert copy.state.producers.view() == self.log.state.producers.view()
 
     @rule()
     def power_loss(self) -> None:
@@ -239,10 +239,10 @@ class LogMachine(RuleBasedStateMachine):
 
     def after_restart(self) -> None:
         """Sync the log, as LogDirectory does after loading it."""
-        while self.log.dirty:
-            ticket = self.log.begin_flush()
+        while self.log.state.flush_state.dirty:
+            ticket = self.log.state.begin_flush()
             self.run(self.disk.sync(ticket.files))
-            self.log.complete_flush(ticket)
+            self.log.state.complete_flush(ticket)
         self.all_durable()
 
     def below(self, offset: int) -> Batches:
@@ -270,18 +270,18 @@ class LogMachine(RuleBasedStateMachine):
         limit = self.rng.choice((1, 200, 1 << 20))
         assert batches_of(log, max_bytes=limit) == visible
         for base, epoch, _ in visible:
-            assert log.epoch_at(max(base, self.log_start)) == epoch
+            assert log.state.epochs.epoch_at(max(base, self.log_start)) == epoch
         told = [(e, max(s, self.log_start)) for e, s in epochs_in(visible)]
-        assert [entry for entry in state_of(log).epochs.entries() if entry in told] == told
+        assert [entry for entry in log.state.epochs.entries() if entry in told] == told
 
     @precondition(lambda self: hasattr(self, "log"))
     @invariant()
     def producers_are_a_function_of_the_log(self) -> None:
         """G4: the producer state can be computed from the log, as long as nothing was deleted."""
-        if state_of(self.log).segments[0].base_offset == 0 and self.log_start == 0:
+        if self.log.state.segments[0].base_offset == 0 and self.log_start == 0:
             rebuilt = ProducerStates()
-            run_steps(replay(state_of(self.log).segments, 0, self.end, rebuilt, None, NOW_MS))
-            assert rebuilt.view() == state_of(self.log).producers.view()
+            run_steps(replay(self.log.state.segments, 0, self.end, rebuilt, None, NOW_MS))
+            assert rebuilt.view() == self.log.state.producers.view()
 
     def teardown(self) -> None:
         """Close the event loop."""

@@ -23,7 +23,7 @@ from ottla.storage.producers.producer_state import (
     advance_sequence,
     open_transactions_in,
 )
-from tests.storage.batches import NOW_MS, batch, state_of
+from tests.storage.batches import NOW_MS, batch
 
 
 def header(sequence: int, count: int = 1, *, producer: int = 7, epoch: int = 0) -> BatchHeader:
@@ -230,7 +230,7 @@ def test_a_follower_has_the_same_producer_state_as_its_leader() -> None:
     for sequence in range(7):
         leader.append_as_leader(batch(b"x", producer_id=9, producer_epoch=0, base_sequence=sequence), 1, NOW_MS)
     follower.append_as_follower(leader.read(0, 1 << 20, end_offset=7, reads=BLOCKING), AppendTimes(NOW_MS, NOW_MS))
-    assert state_of(follower).producers.view() == state_of(leader).producers.view()
+    assert follower.state.producers.view() == leader.state.producers.view()
     again = batch(b"x", producer_id=9, producer_epoch=0, base_sequence=5)
     assert follower.append_as_leader(again, 2, NOW_MS).duplicate
 

@@ -38,9 +38,9 @@ def test_real_files_may_shrink_and_disappear_under_an_open_log(tmp_path: Path) -
         *earlier, last = (data for _, _, data in batches_of(intact))
         for data in earlier:
             log.append_as_follower(data)
-        await log.checkpoint()
-        (tmp_path / log.segments[0].path).unlink()
-        os.truncate(tmp_path / log.segments[-1].path, 2 * SIZE + 64)
+        await log.maintenance.checkpoint()
+        (tmp_path / log.state.segments[0].path).unlink()
+        os.truncate(tmp_path / log.state.segments[-1].path, 2 * SIZE + 64)
         log.append_as_follower(last)
         assert 12 in unreadable_offsets(log, intact)
         assert await scrub(log) == [range(12, 14)]

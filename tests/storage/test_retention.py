@@ -10,10 +10,9 @@ from ottla.errors import OttlaError
 from ottla.simulator.disk import SimDisk
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import CleanupPolicy, LogConfig
-from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.retention import SegmentFacts, expired
-from tests.storage.batches import NOW_MS, batch, flush, run, state_of, values_of
+from tests.storage.batches import NOW_MS, batch, flush, run, values_of
 
 SEGMENTS = [SegmentFacts(n * 10, n * 10 + 10, 100, n * 1000) for n in range(5)]
 
@@ -59,8 +58,8 @@ def test_t1_record_timestamps_do_not_affect_retention(stamp: int) -> None:
         if restart:
             run(log.close())
             log = PartitionLog.open(disk, "t-0", config, clean=True, now_ms=NOW_MS + 500)
-        assert expired_segments(state_of(log), NOW_MS + 1000, 3) == []
-        assert len(expired_segments(state_of(log), NOW_MS + 1001, 3)) == 2
+        assert log.maintenance.expired_segments(NOW_MS + 1000, 3) == []
+        assert len(log.maintenance.expired_segments(NOW_MS + 1001, 3)) == 2
 
 
 def test_segments_are_deleted_after_the_new_log_start_is_durable() -> None:
@@ -71,7 +70,7 @@ def test_segments_are_deleted_after_the_new_log_start_is_durable() -> None:
         log = PartitionLog.create(disk, "t-0", config, now_ms=NOW_MS)
         for number in range(6):
             log.append_as_leader(batch(b"%d" % number), 0, NOW_MS)
-        run(log.checkpoint())
+        run(log.maintenance.checkpoint())
         seen = [0]
 
         def step(_: str, disk: SimDisk = disk, seen: list[int] = seen, at: int = crash_at) -> None:
@@ -80,9 +79,9 @@ def test_segments_are_deleted_after_the_new_log_start_is_durable() -> None:
                 disk.crash()
 
         disk.on_step = step
-        doomed = expired_segments(state_of(log), NOW_MS + 1, 6)
+        doomed = log.maintenance.expired_segments(NOW_MS + 1, 6)
         with contextlib.suppress(OttlaError):
-            run(log.delete_expired(NOW_MS + 1, 6))
+            run(log.maintenance.delete_expired(NOW_MS + 1, 6))
             assert not any(segment.path in disk.files() for segment in doomed)
         disk.on_step = None
         disk.crash()
@@ -97,21 +96,21 @@ def test_a_record_after_a_long_pause_is_newer_than_the_last_checkpoint() -> None
     config = LogConfig(retention_ms=1000)
     log = PartitionLog.create(disk, "t-0", config, now_ms=NOW_MS)
     log.append_as_leader(batch(b"old"), 0, NOW_MS)
-    run(log.checkpoint())
+    run(log.maintenance.checkpoint())
     later_ms = NOW_MS + 100_000
     log.append_as_leader(batch(b"new", timestamp_ms=later_ms), 0, later_ms)
     disk.kill()
     again = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=later_ms)
     run(flush(again))
-    again.roll_if_due(later_ms)
-    assert expired_segments(state_of(again), later_ms, again.log_end_offset) == []
+    again.maintenance.roll_if_due(later_ms)
+    assert again.maintenance.expired_segments(later_ms, again.log_end_offset) == []
 
 
 def test_an_empty_log_that_is_restarted_at_another_offset_keeps_its_creation_time() -> None:
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig(), now_ms=NOW_MS)
-    log.truncate_fully_and_start_at(7)
-    assert (state_of(log).active.created_ms, state_of(log).active.last_append_ms) == (NOW_MS, NOW_MS)
+    log.state.truncate_fully_and_start_at(7)
+    assert (log.state.active.created_ms, log.state.active.last_append_ms) == (NOW_MS, NOW_MS)
 
 
 DAYS_30_MS = 30 * 86_400_000
@@ -135,7 +134,7 @@ def test_records_with_old_timestamps_are_kept_after_a_crash(settled: bool, witho
     config = LogConfig(retention_ms=1000, segment_bytes=64)
     log = mirrored(disk, config)
     if settled:
-        run(log.checkpoint())
+        run(log.maintenance.checkpoint())
     disk.kill()
     for path in disk.files():
         if path.endswith(without):
@@ -143,19 +142,19 @@ def test_records_with_old_timestamps_are_kept_after_a_crash(settled: bool, witho
     later_ms = NOW_MS + 500
     for _ in range(2):
         again = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=later_ms)
-        assert expired_segments(state_of(again), NOW_MS + 1000, 3) == []
-        assert len(expired_segments(state_of(again), later_ms + 1001, 3)) == 2
+        assert again.maintenance.expired_segments(NOW_MS + 1000, 3) == []
+        assert len(again.maintenance.expired_segments(later_ms + 1001, 3)) == 2
         disk.kill()
 
 
 def test_a_crash_does_not_change_saved_append_times() -> None:
     disk = SimDisk(random.Random(0))
     config = LogConfig(retention_ms=1000, segment_bytes=64)
-    run(mirrored(disk, config).checkpoint())
+    run(mirrored(disk, config).maintenance.checkpoint())
     disk.kill()
     again = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=NOW_MS + DAYS_30_MS)
-    assert len(expired_segments(state_of(again), NOW_MS + 1001, 3)) == 2
-    assert state_of(again).active.last_append_ms == NOW_MS
+    assert len(again.maintenance.expired_segments(NOW_MS + 1001, 3)) == 2
+    assert again.state.active.last_append_ms == NOW_MS
 
 
 def test_min_compaction_lag_and_segment_ms_use_the_append_time_after_a_crash() -> None:
@@ -174,15 +173,15 @@ def test_min_compaction_lag_and_segment_ms_use_the_append_time_after_a_crash() -
     disk.kill()
     again = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=NOW_MS + 1)
     run(flush(again))
-    for segment in state_of(again).segments:
+    for segment in again.state.segments:
         segment.has_durable_name = True
     assert run(again.compact(high_watermark=5, now_ms=NOW_MS + 1000)).segments == 0
     assert run(again.compact(high_watermark=5, now_ms=NOW_MS + 1001)).segments > 0
-    count = len(state_of(again).segments)
-    again.roll_if_due(NOW_MS + 2000)
-    assert len(state_of(again).segments) == count
-    again.roll_if_due(NOW_MS + 2001)
-    assert len(state_of(again).segments) == count + 1
+    count = len(again.state.segments)
+    again.maintenance.roll_if_due(NOW_MS + 2000)
+    assert len(again.state.segments) == count
+    again.maintenance.roll_if_due(NOW_MS + 2001)
+    assert len(again.state.segments) == count + 1
 
 
 def test_corrected_append_times_are_saved_for_all_segments() -> None:
@@ -190,30 +189,30 @@ def test_corrected_append_times_are_saved_for_all_segments() -> None:
     config = LogConfig(retention_ms=1000, segment_bytes=64)
     log = mirrored(disk, config)
     for _ in range(2):
-        run(log.checkpoint())
-    log.correct_times(NOW_MS, NOW_MS, 5000)
-    run(log.checkpoint())
+        run(log.maintenance.checkpoint())
+    log.maintenance.correct_times(NOW_MS, NOW_MS, 5000)
+    run(log.maintenance.checkpoint())
     assert len(log.read(0, 1, end_offset=3, reads=BLOCKING))
-    assert [each.last_append_ms for each in state_of(log).segments] == [NOW_MS + 5000] * 3
+    assert [each.last_append_ms for each in log.state.segments] == [NOW_MS + 5000] * 3
     disk.kill()
     log = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=NOW_MS + 9000)
-    assert [each.last_append_ms for each in state_of(log).segments] == [NOW_MS + 5000] * 3
+    assert [each.last_append_ms for each in log.state.segments] == [NOW_MS + 5000] * 3
 
 
 def test_the_last_append_time_of_an_idle_log_is_saved_once() -> None:
     hour_ms = 3_600_000
     disk = SimDisk(random.Random(0))
     log = PartitionLog.create(disk, "t-0", LogConfig(), now_ms=NOW_MS)
-    assert not log.checkpoint_is_due(NOW_MS + 2 * hour_ms), "the log is empty"
+    assert not log.maintenance.checkpoint_is_due(NOW_MS + 2 * hour_ms), "the log is empty"
     log.append_as_leader(batch(), 0, NOW_MS)
-    assert log.checkpoint_is_due(NOW_MS), "the segment's fingerprint is new"
-    run(log.checkpoint())
+    assert log.maintenance.checkpoint_is_due(NOW_MS), "the segment's fingerprint is new"
+    run(log.maintenance.checkpoint())
     for began_ms in (NOW_MS + hour_ms, NOW_MS + 5 * hour_ms):
         log.append_as_leader(batch(), 0, began_ms)
-        assert not log.checkpoint_is_due(began_ms + hour_ms)
-        assert log.checkpoint_is_due(began_ms + hour_ms + 1)
-        run(log.checkpoint())
-        assert not log.checkpoint_is_due(began_ms + 99 * hour_ms)
+        assert not log.maintenance.checkpoint_is_due(began_ms + hour_ms)
+        assert log.maintenance.checkpoint_is_due(began_ms + hour_ms + 1)
+        run(log.maintenance.checkpoint())
+        assert not log.maintenance.checkpoint_is_due(began_ms + 99 * hour_ms)
     disk.kill()
     log = PartitionLog.open(disk, "t-0", LogConfig(), clean=False, now_ms=NOW_MS + 99 * hour_ms)
     assert log.append_times(0) == (NOW_MS, NOW_MS + 5 * hour_ms)
@@ -227,10 +226,10 @@ async def test_deletions_that_a_truncation_overtakes_keep_the_new_segments() -> 
     log, later_ms = mirrored(disk, config), NOW_MS + 1001
     async with asyncio.TaskGroup() as tasks:
         for _ in range(2):
-            tasks.create_task(log.delete_expired(later_ms, 3))
+            tasks.create_task(log.maintenance.delete_expired(later_ms, 3))
         await asyncio.sleep(0.005)
         assert log.local_start_offset == 2
-        log.truncate_fully_and_start_at(0)
+        log.state.truncate_fully_and_start_at(0)
         for _ in range(3):
             log.append_as_leader(batch(b"new"), 1, later_ms)
     await flush(log)
@@ -247,8 +246,8 @@ def test_an_idle_compacted_log_rolls_a_segment_that_is_too_large_for_new_setting
     for _ in range(20):
         log.append_as_leader(batch(b"v", key=b"k"), 0, NOW_MS)
     log.reconfigure(LogConfig(cleanup_policy=policy, segment_bytes=log.size_bytes, max_message_bytes=100))
-    log.roll_if_due(NOW_MS)
-    assert len(log.segments) == 1
+    log.maintenance.roll_if_due(NOW_MS)
+    assert len(log.state.segments) == 1
     log.reconfigure(LogConfig(cleanup_policy=policy, segment_bytes=500, max_message_bytes=100))
-    log.roll_if_due(NOW_MS)
-    assert len(log.segments) == segments
+    log.maintenance.roll_if_due(NOW_MS)
+    assert len(log.state.segments) == segments

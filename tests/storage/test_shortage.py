@@ -70,7 +70,7 @@ def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) ->
     with no_descriptors(), pytest.raises(TooManyFilesError, match="ulimit -n") as raised:
         log.append_as_leader(batch(b"b"), 0, NOW_MS)
     assert raised.value.retriable
-    assert log.offline is None
+    assert log.state.offline is None
     assert log.append_as_leader(batch(b"b"), 0, NOW_MS).base_offset == 1
     disk.close()
 

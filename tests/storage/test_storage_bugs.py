@@ -17,7 +17,7 @@ from ottla.storage.errors import DiskFullError, LogDamagedError, LogOfflineError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of, values_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, values_of
 from tests.support.log_directories import create_log
 
 CONFIG = LogConfig(segment_bytes=300, index_interval_bytes=64)
@@ -62,20 +62,20 @@ def test_s1_after_a_failed_sync_nothing_is_acknowledged_or_appended() -> None:
                 break
         flushed = log.flushed_offset
         assert flushed == acknowledged
-        assert log.offline is not None
+        assert log.state.offline is not None
         attempts: list[Callable[[PartitionLog], object]] = [
             lambda log: log.append_as_leader(batch(b"more"), 0, NOW_MS),
             lambda log: log.append_as_follower(batch(b"more", base_offset=99)),
             lambda log: log.truncate_to(0),
-            lambda log: state_of(log).roll(NOW_MS),
-            lambda log: log.begin_flush(),
+            lambda log: log.state.roll(NOW_MS),
+            lambda log: log.state.begin_flush(),
         ]
         for attempt in attempts:
             with pytest.raises(LogOfflineError, match="opened again"):
                 attempt(log)
         disk.fail_sync_in = 0
         with pytest.raises(LogOfflineError):
-            run(log.checkpoint())
+            run(log.maintenance.checkpoint())
         disk.crash()
         assert values_of(reopen(disk))[:acknowledged] == [b"%d" % n for n in range(acknowledged)]
 
@@ -96,7 +96,7 @@ def test_s1_a_failed_write_takes_the_log_offline(error: int) -> None:
 def test_s2_an_incomplete_end_is_truncated_and_reported() -> None:
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 2))
-    path = state_of(log).active.path
+    path = log.state.active.path
     whole = disk.files()[path]
     for tail in (batch(b"lost", base_offset=2)[:-3], bytes(100), b"\xff" * 70, b"\x02"):
         disk.overwrite(path, whole + tail)
@@ -110,9 +110,9 @@ def test_s2_a_changed_byte_never_loses_records_silently() -> None:
     """FAST'18, NATS #7549: changes bytes in each file of a log that is completely synced."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
-    run(log.checkpoint())
+    run(log.maintenance.checkpoint())
     expected, files = values_of(log), disk.files()
-    assert len(state_of(log).segments) > 2
+    assert len(log.state.segments) > 2
     for path in (path for path in files if path.startswith("orders-0/")):
         good = files[path]
         for position in range(0, len(good), 1 if path.endswith(".log") else 5):
@@ -137,7 +137,7 @@ def test_s2_damage_in_the_middle_of_unsynced_records_is_never_truncated(damage: 
     """A valid batch follows, so this is not an incomplete write, although no checkpoint covers it."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
-    path, good = state_of(log).segments[0].path, disk.files()[state_of(log).segments[0].path]
+    path, good = log.state.segments[0].path, disk.files()[log.state.segments[0].path]
     for position in range(0, len(good), 7):
         bad = {
             "flip": good[:position] + bytes([good[position] ^ 4]) + good[position + 1 :],
@@ -159,7 +159,7 @@ def test_s2_a_batch_within_an_incomplete_record_is_not_a_batch_of_the_log(batche
     """
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, batches))
-    path, before = state_of(log).active.path, disk.files()[state_of(log).active.path]
+    path, before = log.state.active.path, disk.files()[log.state.active.path]
     log.append_as_leader(batch(batch(b"later")), 0, NOW_MS)
     whole = disk.files()[path]
     # The first byte after the header was not written.
@@ -173,7 +173,7 @@ def test_s2_damage_before_a_valid_batch_in_the_newest_segment_is_never_truncated
     """Changes every byte except in the last batch, where damage cannot be distinguished from an incomplete write."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 4))
-    path, good = state_of(log).active.path, disk.files()[state_of(log).active.path]
+    path, good = log.state.active.path, disk.files()[log.state.active.path]
     last_batch = len(good) - len(good) // 4
     for position in range(last_batch):
         bad = good[:position] + bytes([good[position] ^ 0xFF]) + good[position + 1 :]
@@ -186,8 +186,8 @@ def test_s2_damage_before_a_valid_batch_in_the_newest_segment_is_never_truncated
 def test_s2_a_log_with_a_missing_segment_is_rejected() -> None:
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
-    assert len(state_of(log).segments) > 2
-    run(disk.remove(state_of(log).segments[1].path))
+    assert len(log.state.segments) > 2
+    run(disk.remove(log.state.segments[1].path))
     with pytest.raises(LogDamagedError, match="lost here"):
         reopen(disk)
 
@@ -197,8 +197,8 @@ def test_s2_a_log_without_its_first_segment_is_rejected(has_checkpoint: bool) ->
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
     if has_checkpoint:
-        run(log.checkpoint())
-    run(disk.remove(state_of(log).segments[0].path))
+        run(log.maintenance.checkpoint())
+    run(disk.remove(log.state.segments[0].path))
     with pytest.raises(LogDamagedError, match="orders-0 should begin at offset 0"):
         reopen(disk)
 
@@ -214,9 +214,9 @@ def test_s2_a_log_that_is_reset_while_old_segments_are_removed_opens_after_a_cra
         removing = asyncio.Event()
         disk.on_step = lambda step: removing.set() if step.startswith("remove") else None
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(log.checkpoint())
+            tasks.create_task(log.maintenance.checkpoint())
             await removing.wait()
-            log.truncate_fully_and_start_at(100)
+            log.state.truncate_fully_and_start_at(100)
             log.append_as_leader(batch(b"truncated"), 1, NOW_MS)
             log.truncate_to(100)
             log.append_as_leader(batch(b"kept"), 2, NOW_MS)
@@ -232,8 +232,8 @@ def test_s2_a_log_that_lacks_synced_records_is_rejected() -> None:
     """CTRL, FAST'18: it is neither truncated nor treated as empty."""
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 12))
-    run(log.checkpoint())
-    path = state_of(log).active.path
+    run(log.maintenance.checkpoint())
+    path = log.state.active.path
     size = len(disk.files()[path])
     for cut in (0, size - 1):
         disk.overwrite(path, disk.files()[path][:cut])
@@ -271,7 +271,7 @@ def test_s3_damaged_bytes_are_not_served() -> None:
     log = run(with_log(disk, 4))
     truth = batches_of(log)
     run(log.close())
-    path = state_of(log).segments[0].path
+    path = log.state.segments[0].path
     for position in range(len(disk.files()[path])):
         log = PartitionLog.open(disk, log.folder, CONFIG, clean=True, now_ms=NOW_MS)
         disk.flip_bit(path, position, position % 8)
@@ -323,13 +323,13 @@ def test_s4_a_crash_during_a_checkpoint_loses_nothing() -> None:
 
         disk.on_step = step
         with contextlib.suppress(OttlaError):
-            run(log.checkpoint())
+            run(log.maintenance.checkpoint())
         disk.on_step = None
         steps = max(steps, seen[0])
         disk.crash()
         again = reopen(disk)
         assert again.log_end_offset == 6
-        assert state_of(again).epochs.entries() == [(0, 0), (3, 5)]
+        assert again.state.epochs.entries() == [(0, 0), (3, 5)]
         assert again.append_as_leader(sent, 3, NOW_MS).duplicate
     assert steps == 4
 
@@ -342,10 +342,10 @@ def test_s5_the_flushed_offset_never_exceeds_the_synced_records() -> None:
         for number in range(30):
             log.append_as_leader(batch(b"%d" % number), 0, NOW_MS)
             if disk._rng.random() < 0.3:
-                ticket = log.begin_flush()
+                ticket = log.state.begin_flush()
                 log.append_as_leader(batch(b"behind the sync"), 0, NOW_MS)
                 run(disk.sync(ticket.files))
-                log.complete_flush(ticket)
+                log.state.complete_flush(ticket)
         flushed, before = log.flushed_offset, values_of(log)
         disk.crash()
         after = values_of(reopen(disk))
@@ -359,7 +359,7 @@ def test_s6_an_unreadable_log_is_left_unchanged() -> None:
     for is_removed in (False, True):
         disk = SimDisk(random.Random(0))
         log = run(with_log(disk, 5))
-        run(log.checkpoint())
+        run(log.maintenance.checkpoint())
         disk.kill()
         disk.flip_bit(f"orders-0/{name}", 20)
         if is_removed:
@@ -411,7 +411,7 @@ def test_s7_a_checkpoint_on_a_full_disk_is_postponed() -> None:
     log = run(with_log(disk, 3))
     disk.capacity = disk.used_bytes()
     with pytest.raises(DiskFullError):
-        run(log.checkpoint())
-    assert log.offline is None
+        run(log.maintenance.checkpoint())
+    assert log.state.offline is None
     disk.capacity = None
-    run(log.checkpoint())
+    run(log.maintenance.checkpoint())

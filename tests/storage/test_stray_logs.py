@@ -124,4 +124,4 @@ async def test_a_copy_that_fails_at_its_last_write_is_no_stray_log(disk: SimDisk
     with pytest.raises(LogOfflineError, match="copy"):
         await StrayLogs(directory).copy_tail(OLD, 0, 0, 0)
     assert await StrayLogs(directory).all() == []
-    assert (log.offline, values_of(log)) == (None, [b"v"])
+    assert (log.state.offline, values_of(log)) == (None, [b"v"])

@@ -66,8 +66,8 @@ class Model:
             self.committed_end = log.log_end_offset
             self.now_ms += rng.choice((10, DAY_MS))
             log.expire_producers(self.now_ms)
-            await log.checkpoint()
-            await log.checkpoint()
+            await log.maintenance.checkpoint()
+            await log.maintenance.checkpoint()
             await log.compact(high_watermark=self.committed_end, now_ms=self.now_ms)
         elif action == "truncate":
             log.truncate_to(rng.randint(self.committed_end, log.log_end_offset))
@@ -76,15 +76,17 @@ class Model:
             await self._restart()
         elif action == "copy":
             self.log = new_log(self.config)
-            self.log.truncate_fully_and_start_at(log.local_start_offset, log.producers_before(log.local_start_offset))
+            self.log.state.truncate_fully_and_start_at(
+                log.local_start_offset, log.state.producers.before(log.local_start_offset)
+            )
             for _, batches in reads(log, log.log_end_offset):
                 self.log.append_as_follower(batches)
             self.committed_end = log.log_end_offset
-            await self.log.checkpoint()
+            await self.log.maintenance.checkpoint()
         else:
-            log.advance_local_start(rng.randint(0, self.committed_end))
-            await log.checkpoint()
-            await log.delete_expired(0, self.committed_end)
+            log.state.advance_local_start(rng.randint(0, self.committed_end))
+            await log.maintenance.checkpoint()
+            await log.maintenance.delete_expired(0, self.committed_end)
 
     async def _restart(self) -> None:
         disk, clean = self.log.disk, self.rng.random() < 0.5
@@ -139,7 +141,7 @@ def test_compaction_removes_aborted_records_and_later_the_markers_that_all_repli
         for round_number in range(3):
             for _ in range(6):
                 write(log, -1, b"other")
-            await log.checkpoint()
+            await log.maintenance.checkpoint()
             await log.compact(
                 high_watermark=log.log_end_offset, now_ms=NOW_MS + 10 * round_number, may_purge=all_in_sync
             )
@@ -162,7 +164,7 @@ def test_each_read_lists_the_aborted_transactions_of_its_batches_with_their_firs
         if action < 0.6:
             offsets.setdefault(producer_id, []).append(write(log, producer_id))
         elif action < 0.65:
-            simulate(log.checkpoint())
+            simulate(log.maintenance.checkpoint())
         else:
             marker_offset, records = end(log, producer_id, commit=action < 0.75), offsets.pop(producer_id, [])
             if records and action >= 0.75:
@@ -178,7 +180,7 @@ def test_an_abort_marker_is_listed_even_if_the_start_of_its_transaction_is_unkno
     log = new_log(LogConfig(segment_bytes=100))
     write(log, 1)
     marker_offset = end(log, 1, commit=False)
-    log.segments[-1].snapshot = None
+    log.state.segments[-1].snapshot = None
     assert log.aborted_transactions(marker_offset, marker_offset + 1, reads=BLOCKING) == [
         (1, marker_offset, marker_offset)
     ]
@@ -201,9 +203,9 @@ async def test_compaction_does_not_act_on_a_marker_that_may_be_truncated(restart
     for _ in range(6):
         write(log, -1, b"other")
     marker_offset = end(log, 1, commit=False)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     log = restart(log) if restarts else log
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     await log.compact(high_watermark=marker_offset, now_ms=NOW_MS)
     assert values_of(log).count(b"v") == 7
     await log.compact(high_watermark=marker_offset + 1, now_ms=NOW_MS)
@@ -229,7 +231,7 @@ def test_a_producer_with_an_open_transaction_is_never_evicted(monkeypatch: pytes
     for producer_id in range(2, 9):
         end(log, producer_id, commit=True)
     log.expire_producers(NOW_MS + 9 * DAY_MS)
-    assert [producer_id for producer_id, _ in log.active_producers()] == [1]
+    assert [producer_id for producer_id, _ in log.state.producers] == [1]
 
 
 def test_only_the_verified_producers_transactional_batches_are_appended() -> None:
@@ -251,9 +253,9 @@ def test_the_aborted_ranges_in_memory_do_not_grow_with_the_log(monkeypatch: pyte
         write(log, 1)
         end(log, 1, commit=False)
     for _ in range(2):
-        simulate(log.checkpoint())
+        simulate(log.maintenance.checkpoint())
     assert read_committed(log, 1) == {}
-    assert sum(len(segment._transactions.aborted) for segment in log.segments if segment._transactions) < 10
+    assert sum(len(segment._transactions.aborted) for segment in log.state.segments if segment._transactions) < 10
 
 
 def test_a_transactional_request_with_a_plain_batch_is_rejected() -> None:

@@ -18,7 +18,7 @@ from ottla.storage import log_lookup
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps, run_steps_in_turn
-from tests.storage.batches import NOW_MS, batch, run, state_of
+from tests.storage.batches import NOW_MS, batch, run
 
 T = TypeVar("T")
 STEPS = 4
@@ -33,7 +33,7 @@ def log() -> PartitionLog:
         stamp = NOW_MS + (1000 if number == 0 else 0)
         data = batch(b"v", timestamp_ms=stamp, producer_id=7, base_sequence=number)
         made.append_as_leader(data, 0, NOW_MS)
-    made.advance_local_start(1)
+    made.state.advance_local_start(1)
     return made
 
 
@@ -78,24 +78,24 @@ def test_a_lookup_restarts_when_its_segments_are_truncated_or_deleted(log: Parti
 
     def lose_the_first_segment(turn: int) -> None:
         if turn == 2:
-            state_of(log).roll(NOW_MS)
+            log.state.roll(NOW_MS)
             log.append_as_leader(batch(b"new", timestamp_ms=NOW_MS + 3), 0, NOW_MS)
-            state_of(log).segments.pop(0).file.close()
+            log.state.segments.pop(0).file.close()
 
     asked = log.offset_for_timestamp(NOW_MS + 2, end_offset=BATCHES + 1)
     assert run(_among_others(asked, lose_the_first_segment)) == (BATCHES, NOW_MS + 3, 0)
-    assert log.offline is None
+    assert log.state.offline is None
 
 
 def test_before_cut_returns_the_producer_state_for_the_truncation(log: PartitionLog) -> None:
     turns: list[int] = []
     # As after a start below metadata level 7. The whole segment is then replayed.
-    state_of(log).snapshots.clear()
+    log.state.snapshots.clear()
     known = run(_among_others(log.plan_truncation(BATCHES - 10), turns.append))
     assert known is not None
     assert len(turns) >= STEPS - 1
     log.truncate_to(BATCHES - 10, known)
-    assert state_of(log).segments[0].max_timestamp == NOW_MS + 1000
+    assert log.state.segments[0].max_timestamp == NOW_MS + 1000
     again = log.append_as_leader(batch(b"v", timestamp_ms=NOW_MS, producer_id=7, base_sequence=BATCHES - 10), 0, NOW_MS)
     assert (again.duplicate, again.base_offset) == (False, BATCHES - 10)
 
@@ -110,7 +110,7 @@ def test_the_producer_state_from_before_another_truncation_is_ignored(log: Parti
         log.truncate_to(BATCHES - 10, known)
 
     run(two_cuts())
-    assert set(state_of(log).producers.view()) == {7, 8}
+    assert set(log.state.producers.view()) == {7, 8}
 
 
 def test_before_cut_reads_nothing_when_nothing_is_truncated(log: PartitionLog) -> None:

@@ -11,7 +11,7 @@ from ottla.storage.errors import LogDamagedError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_repair import CopiedBatches, Copies
 from ottla.storage.partition_log import PartitionLog
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of
+from tests.storage.batches import NOW_MS, batch, batches_of, flush
 from tests.support.transactional_logs import read_committed
 
 CONFIG = LogConfig(segment_bytes=400, index_interval_bytes=150)
@@ -29,7 +29,7 @@ async def plain_log(count: int = 14, *, checkpoint: bool = True) -> PartitionLog
     log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", CONFIG, now_ms=NOW_MS)
     for number in range(count):
         log.append_as_leader(batch(b"%02d" % number), 1 + number // 6, NOW_MS)
-    await (log.checkpoint() if checkpoint else flush(log))
+    await (log.maintenance.checkpoint() if checkpoint else flush(log))
     return log
 
 
@@ -38,10 +38,10 @@ async def compacted_log() -> PartitionLog:
     log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
     for number in range(22):
         log.append_as_leader(batch(b"%02d" % number, key=b"x" if number % 5 else b"%d" % number), 1, NOW_MS)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     await log.compact(high_watermark=22, now_ms=NOW_MS)
-    await log.checkpoint()
-    assert log.segments[0].name.gaps
+    await log.maintenance.checkpoint()
+    assert log.state.segments[0].name.gaps
     return log
 
 
@@ -96,7 +96,7 @@ def unreadable_offsets(log: PartitionLog, intact: PartitionLog) -> list[int]:
 def assert_equal(log: PartitionLog, intact: PartitionLog) -> None:
     assert not log.damage.needs_repair
     assert batches_of(log) == batches_of(intact)
-    assert log.leader_epochs() == intact.leader_epochs()
-    assert state_of(log).producers.view() == state_of(intact).producers.view()
+    assert log.state.epochs.entries() == intact.state.epochs.entries()
+    assert log.state.producers.view() == intact.state.producers.view()
     assert log.open_transactions == intact.open_transactions
     assert read_committed(log) == read_committed(intact)

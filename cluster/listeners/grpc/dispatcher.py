@@ -9,7 +9,7 @@ at any step when its client leaves or its deadline passes.
 """
 
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from typing import Any, Protocol
 
 from google.protobuf.message import Message
@@ -132,7 +132,7 @@ class Dispatcher:
 
             async with AsyncExitStack() as held:
                 # 2. Memory, and the session, which ends the stream when the credentials expire or are revoked.
-                slot = held.enter_context(self.streams.open_slot(caller.principal))
+                slot = held.enter_context(closing(self.streams.open_slot(caller.principal)))
                 await held.enter_async_context(logins.session(caller, login))
 
                 # 3. Quota and 4. decoding, for each message: the stream does these when the handler reads or writes.

@@ -8,6 +8,7 @@ Only generic handlers are used: for every call, grpc.aio's server waits for all 
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import closing
 from functools import partial
 from typing import Any
 
@@ -55,7 +56,7 @@ def reflection_handler(services: Iterable[str], logins: Logins, streams: StreamL
     async def serve(context: Context) -> None:
         try:
             caller, login = await logins.log_in_call(name, context)
-            with streams.open_slot(caller.principal):
+            with closing(streams.open_slot(caller.principal)):
                 async with logins.session(caller, login):
                     await run_handler(servicer.ServerReflectionInfo, _reflection_requests(context), context)
         except OttlaError as error:

@@ -247,10 +247,10 @@ async def _decode(decode: Callable[[Buffer], T], batches: Buffer) -> T:
 def _require_scannable(partition: Partition, position: int) -> None:
     """Raise CursorTooOldError unless the local log shows every key that was written from `position` on."""
     log = partition.log
-    if position < log.purged_offset:
+    if position < log.state.purged_offset:
         raise CursorTooOldError(
             f"compaction may have removed tombstones of {partition.name} between the cursor's offset {position} and "
-            f"offset {log.purged_offset}"
+            f"offset {log.state.purged_offset}"
         )
     if (
         position < log.local_start_offset

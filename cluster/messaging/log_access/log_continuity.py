@@ -59,7 +59,7 @@ def epoch_before(partition: Partition, offset: int) -> int:
         return UNDEFINED_EPOCH
     if partition.is_remote(offset - 1):
         return LeaderEpochs(partition.remote.epochs).epoch_at(offset - 1)
-    return partition.log.epoch_at(offset - 1)
+    return partition.log.state.epochs.epoch_at(offset - 1)
 
 
 def find_discontinuity(partition: Partition, offset: int, continuation: Continuation) -> DiscontinuityError | None:
@@ -83,7 +83,7 @@ def find_discontinuity(partition: Partition, offset: int, continuation: Continua
             f"records there now: {START_AGAIN}"
         )
     limit_ms = partition.log.config.delete_retention_ms
-    if continuation.age_ms > limit_ms and offset < partition.log.purged_offset:
+    if continuation.age_ms > limit_ms and offset < partition.log.state.purged_offset:
         return RecordsDeletedError(
             f"compaction may have removed tombstones of {partition.name} after offset {offset} before they were read, "
             f"because the reader has not reached the end within the topic's delete.retention.ms={limit_ms}: "

@@ -195,7 +195,7 @@ class PartitionLeaderClient:
             # What the caller has read before the wait may be from another log.
             raise OffsetNotAvailableError(f"{partition.name} has just changed: try again")
         if isinstance(error, PositionTruncatedError):
-            partition.log.require_complete()
+            partition.log.state.require_complete()
         raise error
 
     def _led_partition(self, topic: str, index: int) -> Partition:

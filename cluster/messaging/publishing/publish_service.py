@@ -34,6 +34,13 @@ from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import ABOVE_MAXIMUM_REMEDY, MAX_MESSAGE_BYTES
 
 
+class Published(NamedTuple):
+    """How many batches are committed, and the `Outcome` of the next one, if any."""
+
+    committed: int
+    error: OttlaError | None = None
+
+
 class PublishService:
     """Sends records to the leader of their partition, and sends them again if that leader is replaced."""
 
@@ -112,15 +119,15 @@ class PublishService:
 
     async def publish(
         self, caller: Caller, topic: str, partition: int, batches: Sequence[bytes], max_wait_s: float
-    ) -> tuple[int, OttlaError | None]:
-        """Publish batches in order. Returns how many are committed, and the `Outcome` of the next one, if any."""
+    ) -> Published:
+        """Return when all batches are committed, when one is refused permanently, or when the time is over."""
         order = PublishOrder()
         try:
             outcomes = [self.submit(caller, topic, partition, batch, max_wait_s, order) for batch in batches]
             for count, outcome in enumerate(outcomes):
                 if isinstance(result := await outcome, OttlaError):
-                    return count, result
-            return len(batches), None
+                    return Published(count, result)
+            return Published(len(batches))
         finally:
             order.stop_sending()
 

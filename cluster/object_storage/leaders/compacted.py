@@ -5,7 +5,7 @@ from ottla.cluster.replication.partition import Partition
 
 def compacted_offset(partition: Partition) -> int:
     """Return the offset before which compaction may have removed records from the log; 0 if there are none."""
-    offset = max(partition.log.compacted_offset, partition.log.purged_offset)
+    offset = max(partition.log.compacted_offset, partition.log.state.purged_offset)
     return offset if offset > partition.local_start_offset else 0
 
 

@@ -68,7 +68,7 @@ class Downloader:
             await yield_to_loop()
             partition.leader_in(epoch)
             end = partition.log.log_end_offset
-            batches = _plain_batches(chunk, end, max(partition.log.epoch_at(end - 1), 0))
+            batches = _plain_batches(chunk, end, max(partition.log.state.epochs.epoch_at(end - 1), 0))
             if lowering is not None:
                 batches = await self._node.disk.work(partial(with_replaced_values, batches, lowering))
                 partition.leader_in(epoch)

@@ -194,7 +194,7 @@ def _first_outdated(
     """Add the batches' epochs to a history. Returns the offset of a batch that a later leader has replaced."""
     for _, header in batches:
         epoch = header.partition_leader_epoch
-        if 0 <= epoch < max(epochs.latest_epoch, partition.log.epoch_at(header.base_offset)):
+        if 0 <= epoch < max(epochs.latest_epoch, partition.log.state.epochs.epoch_at(header.base_offset)):
             return header.base_offset
         epochs.assign(epoch, header.base_offset)
     return None

@@ -93,7 +93,9 @@ class Retention:
             local_start_offset=local.local_start_offset,
             expired_by_time=local.expired_offset(replace(local.config, retention_bytes=-1), now_ms, end_offset),
             expired_by_size=local.expired_offset(replace(local.config, retention_ms=-1), now_ms, end_offset),
-            later_bytes=sum(segment.size for segment in local.segments if segment.base_offset >= remote.end_offset),
+            later_bytes=sum(
+                segment.size for segment in local.state.segments if segment.base_offset >= remote.end_offset
+            ),
         )
 
     def _note_clock_lag(self, lag: ClockLag) -> None:

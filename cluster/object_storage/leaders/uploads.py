@@ -95,7 +95,7 @@ class Uploader:
         """Upload the whole local log again, at least up to `end_offset`."""
         with partition.pause_compaction():
             await partition.log.until_compacted()
-            old, is_unchanged = partition.remote, partition.log.unchanged()
+            old, is_unchanged = partition.remote, partition.log.state.unchanged()
             new = replace(old, compacted_offset=compacted_offset(partition))
             local = range(partition.local_start_offset, max(end_offset, old.end_offset))
             for offsets in old.without_gaps(local):
@@ -216,7 +216,7 @@ class Uploader:
 
 def with_epochs(log: RemoteLog, partition: Partition) -> RemoteLog:
     """Return a remote log with the leader epochs of the partition's log."""
-    uploaded = (entry for entry in partition.log.leader_epochs() if entry[1] < log.end_offset)
+    uploaded = (entry for entry in partition.log.state.epochs.entries() if entry[1] < log.end_offset)
     epochs = LeaderEpochs(log.epochs).merged(uploaded).entries()[-EPOCHS_MAX:]
     return replace(log, epochs=tuple(epochs), leader_epoch=partition.leader_epoch)
 
@@ -273,7 +273,7 @@ def _read_chunk(
 def bytes_between(partition: Partition, start: int, end: int) -> int:
     """Estimate the size of a range of offsets without reading the log."""
     total = 0
-    for segment in reversed(partition.log.segments):
+    for segment in reversed(partition.log.state.segments):
         if segment.end_offset <= start or total >= OBJECT_BYTES:
             break
         if (overlap := min(end, segment.end_offset) - max(start, segment.base_offset)) > 0:

@@ -8,8 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 from ottla.cluster.object_storage.chains.object_format import Chunk
-from ottla.cluster.replication.log_results import LogRead
-from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.cluster.replication.partition import LogRead, TopicIdPartition
 from ottla.common.clock import Clock
 from ottla.records.batch import iter_headers
 

@@ -13,8 +13,7 @@ from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.repairs import intact_chunks
 from ottla.cluster.object_storage.reads.chunk_cache import CachedChunk, ChunkCache
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
-from ottla.cluster.replication.log_results import LogRead
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import LogRead, Partition
 from ottla.cluster.services.remote_tier import DownloadPendingError
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError

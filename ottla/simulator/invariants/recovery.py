@@ -25,7 +25,7 @@ class RecoveryInvariants:
             # A compaction that was interrupted may be completed at the start.
             if partition.log.config.compacts:
                 continue
-            for segment in partition.log.segments:
+            for segment in partition.log.state.segments:
                 if batch := _last_committed_batch(partition, files.get(segment.path, b"")[: segment.size]):
                     batches[segment.path] = batch
         if path in batches and batches[path] not in (content or b""):
@@ -48,7 +48,7 @@ class RecoveryInvariants:
 
 
 def _last_committed_batch(partition: Partition, data: bytes) -> bytes:
-    committed, batch = min(partition.high_watermark, partition.log.synced_offset), b""
+    committed, batch = min(partition.high_watermark, partition.log.state.flush_state.synced_offset), b""
     # An earlier fault may have damaged the file.
     with suppress(OttlaError):
         for position, header in iter_validated(data):

@@ -101,7 +101,7 @@ class ReplicaInvariants:
     def _note_committed(self, partition: Partition) -> None:
         offset = partition.high_watermark
         if offset > self._committed.get(partition.identity, (0, 0))[0]:
-            self._committed[partition.identity] = offset, partition.log.epoch_at(offset - 1)
+            self._committed[partition.identity] = offset, partition.log.state.epochs.epoch_at(offset - 1)
 
     def _restored_end(self, replica: Partition) -> int:
         """Return the end of the records in the object store, in a restored cluster. Any leader can get them there."""
@@ -115,11 +115,11 @@ class ReplicaInvariants:
         log = candidate.log
         if offset <= self._restored_end(candidate):
             return
-        assert log.synced_offset >= offset, (
+        assert log.state.flush_state.synced_offset >= offset, (
             f"{candidate.name} on node {node_id}, which may be elected: "
-            f"its disk holds {log.synced_offset} of {offset} committed (I2, I3)"
+            f"its disk holds {log.state.flush_state.synced_offset} of {offset} committed (I2, I3)"
         )
-        actual_epoch = log.epoch_at(offset - 1)
+        actual_epoch = log.state.epochs.epoch_at(offset - 1)
         assert offset <= log.local_start_offset or actual_epoch == epoch, (
             f"{candidate.name} on node {node_id}, which may be elected: "
             f"the record before {offset} is of epoch {actual_epoch}, the committed one was of {epoch} (I1)"
@@ -170,7 +170,7 @@ class ReplicaInvariants:
             (broker.node_id, folder) in self._damaged_replicas for folder in (replica.log.folder, ALL_REPLICAS)
         ):
             return False
-        return replica.offline is None and replica.log.offline is None and replica.log.config.flush == "sync"
+        return replica.offline is None and replica.log.state.offline is None and replica.log.config.flush == "sync"
 
     def readable_brokers(self) -> list[Broker]:
         """Return the brokers that were never damaged as a whole, and that have no damaged replica now."""
@@ -228,7 +228,7 @@ class ReplicaInvariants:
                 assert known == epoch_crc, (
                     f"{label}: at {header.base_offset} is (epoch, CRC) {epoch_crc}, committed was {known}"
                 )
-                assert log.epoch_at(header.last_offset) == epoch_crc[0], (
+                assert log.state.epochs.epoch_at(header.last_offset) == epoch_crc[0], (
                     f"{label}: the leader epochs do not list epoch {epoch_crc[0]} for offset {header.last_offset} (I1)"
                 )
                 offset = header.last_offset + 1
@@ -248,7 +248,7 @@ class ReplicaInvariants:
     def _check_durable(self, partition: Partition, state: LeaderState, intact: list[Broker]) -> None:
         """Check that committed records are fsynced on `min.insync.replicas` nodes (S5), if all nodes are up."""
         holders = [
-            max(replica.log.synced_offset, self._restored_end(replica))
+            max(replica.log.state.flush_state.synced_offset, self._restored_end(replica))
             for broker in intact
             if broker.node_id in state.replicas
             and (replica := broker.replicas.partitions.get(partition.identity)) is not None

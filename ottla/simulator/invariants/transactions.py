@@ -25,7 +25,7 @@ class TransactionInvariants:
         """Check the replicas and transaction coordinators of a node. Raises AssertionError."""
         for partition in broker.replicas.partitions.values():
             log = partition.log
-            if log.offline is None and any(segment.has_transactions for segment in log.segments):
+            if log.state.offline is None and any(segment.has_transactions for segment in log.state.segments):
                 # A fault may keep the log from being read.
                 with suppress(OttlaError):
                     self._check_replica(f"{partition.name} on node {broker.node_id}", partition)

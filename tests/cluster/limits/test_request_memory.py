@@ -49,7 +49,7 @@ async def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full(
                 busy.release(size)
             await waiting
     stream.release_all()
-    assert stream.is_empty
+    assert not stream.requests
     assert memory.held_bytes == 0
 
 
@@ -57,7 +57,7 @@ async def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full(
 async def test_a_principal_that_fills_the_limit_delays_only_its_own_requests() -> None:
     memory = RequestMemory(SMALL_LIMIT)
     greedy, modest = StreamMemory(memory, EVE, 2), StreamMemory(memory, ANNA, 2)
-    memory.count_request(EVE, 2 * MAX_GRPC_REQUESTS_BYTES)
+    memory.limit.add(EVE, 2 * MAX_GRPC_REQUESTS_BYTES)
     async with asyncio.TaskGroup() as tasks:
         waiting = tasks.create_task(greedy.wait_for_room())
         await asyncio.wait_for(modest.wait_for_room(), 1)

@@ -64,10 +64,10 @@ def append(partition: Partition, *values: bytes) -> int:
 def flush(partition: Partition) -> None:
     """Flush at once, like group commit."""
     log = partition.log
-    pending_reply = log.begin_flush()
+    pending_reply = log.state.begin_flush()
     for file in pending_reply.files:
         file.node.saved(file.node.mark)  # type: ignore[attr-defined]
-    log.complete_flush(pending_reply)
+    log.state.complete_flush(pending_reply)
     partition.flushed()
 
 

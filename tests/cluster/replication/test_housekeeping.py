@@ -109,7 +109,7 @@ def test_closed_segments_are_settled_so_that_a_start_need_not_read_them() -> Non
     partition = filled()
     harness, _ = keeper(partition)
     simulate(look_after(harness))
-    assert not partition.log.checkpoint_is_due(NOW_MS)
+    assert not partition.log.maintenance.checkpoint_is_due(NOW_MS)
 
 
 @pytest.mark.parametrize(("threads", "together"), [(1, 1), (2, 2), (9, 3)])
@@ -269,7 +269,7 @@ async def test_the_work_of_a_start_is_bounded_across_all_partitions(busy_logs: i
             partitions[number % busy_logs].log.append_as_leader(batch(b"x"), 0, NOW_MS)
         is_clock_compared = round_number >= 3
         await asyncio.sleep(CHECKPOINT_ROUND_S)
-        costs.append(sum(partition.log.recovery_cost for partition in partitions))
+        costs.append(sum(partition.log.state.recovery_cost for partition in partitions))
     running.cancel()
     assert costs[:3] == [60, 120, 180]
     assert 0 < max(costs[3:]) <= 100
@@ -292,4 +292,4 @@ def test_request_ids_are_bounded_across_all_partitions(monkeypatch: pytest.Monke
             partition.append_as_leader(data, acks_all=True, now_wall_ms=NOW_MS, now_ms=0)
     harness, _ = keeper(*partitions)
     simulate(harness.apply_retention())
-    assert [each.log.requests for each in partitions] == [10, 10, 10]
+    assert [len(each.log.state.producers.requests) for each in partitions] == [10, 10, 10]

@@ -289,7 +289,7 @@ async def test_a_purge_of_tombstones_that_were_not_sent_yet_ends_the_subscriptio
     await compact(leader.log)
     leader.append_as_leader(batch(b"w", key=b"other"), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
     await compact(leader.log, NOW_MS + 1000)
-    assert leader.log.purged_offset > 1
+    assert leader.log.state.purged_offset > 1
     await here.send(encode(FollowerFrame(grants=[ReplicationGrant(1, 1000)])))
     (update,) = decode_leader_frame(await here.receive())
     assert (update.error, len(update.batches)) == (ErrorCode.OFFSET_NOT_AVAILABLE, 0)

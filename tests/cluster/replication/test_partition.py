@@ -58,7 +58,7 @@ def test_a_leader_epoch_is_in_the_log_before_its_first_record() -> None:
     """KIP-101: a follower that asks for this epoch must not get an older one."""
     partition = replica(1)
     lead(partition, 3)
-    assert partition.log.latest_epoch == 3
+    assert partition.log.state.epochs.latest_epoch == 3
 
 
 async def test_a_wait_completes_when_leader_and_follower_have_synced() -> None:
@@ -244,7 +244,7 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
 def test_a_follower_keeps_its_high_watermark_within_its_log_whatever_the_leader_sends() -> None:
     partition = replica(1)
     partition.append_as_follower(batch(b"a", b"b", b"c", leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
-    partition.log.advance_local_start(2)
+    partition.log.state.advance_local_start(2)
     partition.follower_saw(1)
     assert partition.high_watermark == 2
 

@@ -106,7 +106,7 @@ def test_a_new_leader_counts_its_own_tail_only_once_it_is_durable() -> None:
         harness.manager.lead(T0, led_by(1, 2, isr=(1,)), 1)
         assert partition.high_watermark == 0
         await until(lambda: partition.high_watermark == 1, 5.0, "the commit of the tail")
-        assert partition.log.synced_offset == 1
+        assert partition.log.state.flush_state.synced_offset == 1
 
     run(work)
 
@@ -188,11 +188,11 @@ def test_a_follower_acknowledges_what_is_synced_and_nothing_before() -> None:
             data = batch(base_offset=offset, leader_epoch=1)
             await harness.streams[2].send(encode(LeaderFrame([PartitionData(number, 0, 0, data)])))
             await until(lambda end=offset + 1: log.log_end_offset == end, 1.0, "the record")
-        assert log.synced_offset == 0, "the second one came while the first was on its way to disk"
+        assert log.state.flush_state.synced_offset == 0, "the second one came while the first was on its way to disk"
         heard: list[tuple[int, int]] = []
         while not heard or heard[-1][1] < 2:
             for ack in (await harness.hears(2)).acks:
-                assert ack.flushed_offset <= log.synced_offset
+                assert ack.flushed_offset <= log.state.flush_state.synced_offset
                 heard.append((ack.end_offset, ack.flushed_offset))
         assert heard == [(2, 1), (2, 2)]
 

@@ -124,7 +124,7 @@ async def test_a_follower_left_behind_the_log_start_begins_there() -> None:
     lead(leader, 1)
     append(leader, *(b"v" for _ in range(10)))
     append(leader, b"last")
-    leader.log.advance_local_start(10)
+    leader.log.state.advance_local_start(10)
     pair = Pair([leader], [follower])
     await pair.run(pair.equal)
     assert follower.log.local_start_offset == 10
@@ -156,7 +156,7 @@ async def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: by
     on, leader = disk(), replica(1)
     lead(leader, 1)
     append(leader, *(b"%d" % number for number in range(10)))
-    leader.log.advance_local_start(5)
+    leader.log.state.advance_local_start(5)
     if more:
         append(leader, more)
     pair = Pair([leader], [replica(2, on=on)])
@@ -189,14 +189,14 @@ async def test_a_replica_knows_the_producers_of_records_that_are_deleted(deleted
     for each in batches:
         leader.append_as_leader(each, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
         flush(leader)
-    leader.log.advance_local_start(deleted)
+    leader.log.state.advance_local_start(deleted)
     pair = Pair([leader], [follower])
 
     async def work() -> None:
         await until(lambda: follower.log.log_end_offset == 9, 1.0, "the whole log")
 
     await pair.run(work)
-    assert follower.log.producers_before(9).view() == leader.log.producers_before(9).view()
+    assert follower.log.state.producers.before(9).view() == leader.log.state.producers.before(9).view()
     lead(follower, 2, node_id=2)
     for base, each in zip((0, 3, 6), batches, strict=True):
         again = follower.append_as_leader(each, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
@@ -225,7 +225,7 @@ async def test_a_lost_tail_leaves_no_trace_wherever_the_leaders_log_starts(
     for epoch in (2, 4, 5):
         lead(leader, epoch)
         append(leader, b"new")
-    leader.log.advance_local_start(deleted)
+    leader.log.state.advance_local_start(deleted)
     pair = Pair([leader], [follower])
     await pair.run(pair.equal)
     assert follower.log.producer(7) is None
@@ -243,7 +243,7 @@ async def test_a_failover_leaves_an_empty_log_as_it_is(records: int) -> None:
         each.advance_local_start(records)
     lead(leader, 2)
     append(leader, b"new")
-    is_unchanged, pair = follower.log.unchanged(), Pair([leader], [follower])
+    is_unchanged, pair = follower.log.state.unchanged(), Pair([leader], [follower])
     await pair.run(pair.equal)
     assert is_unchanged()
 

@@ -15,7 +15,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from tests.cluster.replication.harness import T0, Harness, led_by
 from tests.cluster.replication.replicas import disk, flush, lead, replica
-from tests.storage.batches import NOW_MS, batch, state_of
+from tests.storage.batches import NOW_MS, batch
 
 pytestmark = pytest.mark.virtual_time
 
@@ -32,18 +32,18 @@ def with_unknown_end(partition: Partition) -> Partition:
     partition.log.reconfigure(COMPACTED)
     lead(partition, 1)
     append(partition, b"a", b"b", b"c")
-    state_of(partition.log).knows_superseding_end = False
+    partition.log.state.knows_superseding_end = False
     return partition
 
 
 def test_a_leader_assumes_no_uncommitted_record_for_itself_or_an_in_sync_follower() -> None:
     leader = with_unknown_end(replica(1))
     lead(leader, 2)
-    assert (leader.log.knows_superseding_end, leader.log.superseding_end.end_offset) == (False, 0)
+    assert (leader.log.state.knows_superseding_end, leader.log.state.superseding_end.end_offset) == (False, 0)
     assert (leader.superseding_offset_for(2, 1), leader.superseding_offset_for(3, 1)) == (0, 3)
     append(leader, b"d")
     leader.follower_acked(2, 4, broker_epoch=1, now_ms=0)
-    assert (leader.log.knows_superseding_end, leader.log.superseding_end.end_offset) == (True, 3)
+    assert (leader.log.state.knows_superseding_end, leader.log.state.superseding_end.end_offset) == (True, 3)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ async def test_a_follower_relies_only_on_a_high_watermark_that_covers_the_earlie
     (request,) = (await harness.hears(2)).subscribe
     await harness.streams[2].send(encode(LeaderFrame([PartitionData(request.subscription, high_watermark, 0)])))
     await until(lambda: follower.high_watermark == high_watermark, 5.0, "the high watermark")
-    assert follower.log.knows_superseding_end == is_known
+    assert follower.log.state.knows_superseding_end == is_known
     running.cancel()
     await asyncio.wait([running])
 
@@ -72,7 +72,7 @@ async def test_a_log_with_an_unknown_superseding_end_counts_as_a_partial_copy_af
     harness.manager.follow(T0, msgspec.structs.replace(led_by(-1, 2), unclean_epoch=2))
     assert partition.may_have_lost_superseding_records
     harness.manager.lead(T0, msgspec.structs.replace(led_by(1, 3, isr=(1,)), unclean_epoch=3), 1)
-    assert partition.log.purged_offset == partition.log.log_end_offset == 4, "every other replica must copy it"
+    assert partition.log.state.purged_offset == partition.log.log_end_offset == 4, "every other replica must copy it"
 
 
 @pytest.mark.parametrize("has_checkpoint", [True, False])
@@ -81,7 +81,7 @@ async def test_a_start_finds_the_gaps_that_were_copied_from_a_leader(has_gap: bo
     on = disk()
     copy = replica(1, on=on)
     copy.log.reconfigure(COMPACTED)
-    state_of(copy.log).roll(NOW_MS, gaps=True)
+    copy.log.state.roll(NOW_MS, gaps=True)
     if has_gap:
         copy.log.append_as_follower(batch_without_records(0, 1, 5), AppendTimes(NOW_MS, NOW_MS))
     lead(copy, 2)
@@ -95,5 +95,5 @@ async def test_a_start_finds_the_gaps_that_were_copied_from_a_leader(has_gap: bo
     else:
         await on.remove(f"{copy.log.folder}/{log_checkpoint.FILE_NAME}")
     log = PartitionLog.open(on, copy.log.folder, COMPACTED, clean=True, now_ms=NOW_MS)
-    assert log.purged_offset == (5 * has_gap if has_checkpoint else log.log_end_offset)
-    assert not log.knows_superseding_end
+    assert log.state.purged_offset == (5 * has_gap if has_checkpoint else log.log_end_offset)
+    assert not log.state.knows_superseding_end

@@ -136,7 +136,7 @@ async def _write_log(level: int) -> Parts:
     for index in range(24):
         log.append_as_leader(batch(b"e", timestamp_ms=NOW_MS + 10 + index), 4, NOW_MS + 7)
     await flush(log)
-    await log.checkpoint()
+    await log.maintenance.checkpoint()
     files = disk.files()
     await log.close()
     return files
@@ -145,10 +145,10 @@ async def _write_log(level: int) -> Parts:
 async def _read_log(files: Parts) -> object:
     disk = _disk(files)
     log = PartitionLog.open(disk, "t-0", LogConfig(), clean=False, now_ms=NOW_MS + 9)
-    producers = log.producers_before(log.log_end_offset).view(), dict(log.open_transactions)
-    saved = [index_files.load(disk, segment.stem, segment.base_offset) for segment in log.segments[:-1]]
+    producers = log.state.producers.before(log.log_end_offset).view(), dict(log.open_transactions)
+    saved = [index_files.load(disk, segment.stem, segment.base_offset) for segment in log.state.segments[:-1]]
     indexes = [each and (each.size, each.end_offset, each.last_append_ms, each.crc_sum) for each in saved]
-    return batches_of(log), log.leader_epochs(), producers, log.aborted_transactions(0, 4, BLOCKING), indexes
+    return batches_of(log), log.state.epochs.entries(), producers, log.aborted_transactions(0, 4, BLOCKING), indexes
 
 
 async def _write_quorum(_level: int) -> Parts:

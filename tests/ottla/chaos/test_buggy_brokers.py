@@ -36,8 +36,7 @@ from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
-from ottla.cluster.replication.log_results import LogRead
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import LogRead, Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.shares.core.partition import SharePartition

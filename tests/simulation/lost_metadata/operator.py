@@ -91,7 +91,7 @@ class LostMetadata:
         assert node.broker is not None
         directory = node.broker.directory
         (log,) = (directory.logs[key] for key, named in directory.identities.items() if named.topic_name == topic)
-        starts = [segment.base_offset for segment in log.segments if segment.size]
+        starts = [segment.base_offset for segment in log.state.segments if segment.size]
         return _values(
             b"".join(log.read(start, 1 << 20, end_offset=log.log_end_offset, reads=BLOCKING) for start in starts)
         )

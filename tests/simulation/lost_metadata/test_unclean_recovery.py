@@ -18,7 +18,7 @@ async def _sync(lab: LostMetadata, node_id: int) -> None:
     broker = lab.cluster.node(node_id).broker
     assert broker is not None
     for log in list(broker.directory.logs.values()):
-        await log.checkpoint()
+        await log.maintenance.checkpoint()
 
 
 @pytest.mark.parametrize("longest", [1, 2, 3])

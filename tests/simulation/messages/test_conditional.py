@@ -19,6 +19,7 @@ from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
 from ottla.simulator.cluster import SimCluster, until
+from ottla.storage.log_state import LogState
 from ottla.storage.producers.request_ids import RequestTable
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
@@ -71,7 +72,7 @@ async def compact(cluster: Cluster) -> None:
     """Wait until the records that exist now are compacted."""
     log = replica(cluster).log
     end_offset = log.log_end_offset
-    while log.segments[-1].base_offset < end_offset:
+    while log.state.segments[-1].base_offset < end_offset:
         await cluster.publish("roll", key_text=f"roll {log.log_end_offset}")
     await until(lambda: log.compacted_offset >= end_offset, 600, "a compaction")
 
@@ -122,14 +123,14 @@ async def test_a_cursor_may_point_into_a_batch() -> None:
 async def test_of_concurrent_requests_one_wins_each_key_and_all_share_a_sync() -> None:
     async with running() as cluster:
         cursor, log = await cursor_of(cluster), replica(cluster).log
-        with patch.object(type(log), "begin_flush", autospec=True, side_effect=type(log).begin_flush) as flush:
+        with patch.object(LogState, "begin_flush", autospec=True, side_effect=LogState.begin_flush) as flush:
             results = await asyncio.gather(
                 *(book(cluster, cursor, f"request {n}", f"seat {n % 10}", node=1 + n % 3) for n in range(60))
             )
         assert sorted(result for result in results if not result.startswith("ABORTED")) == [
             f"offset {offset}" for offset in range(10)
         ]
-        assert sum(call.args[0] is log for call in flush.call_args_list) < 5
+        assert sum(call.args[0] is log.state for call in flush.call_args_list) in range(1, 5)
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.ZSTD])
@@ -202,7 +203,7 @@ async def test_a_cursor_before_a_removed_tombstone_is_too_old() -> None:
     async with running(configs=COMPACTED | {"delete.retention.ms": "0"}) as cluster:
         cursor = await cursor_of(cluster)
         await cluster.publish(None, key_text="12A")
-        while not replica(cluster).log.purged_offset:
+        while not replica(cluster).log.state.purged_offset:
             await compact(cluster)
         assert (await book(cluster, cursor, "anna", "12A")).startswith(
             "FAILED_PRECONDITION: compaction may have removed"

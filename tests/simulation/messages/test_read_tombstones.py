@@ -27,7 +27,7 @@ async def delete_and_purge(cluster: Cluster, key: str) -> None:
     await cluster.publish(None, key_text=key)
     end_offset = replica(cluster).log.log_end_offset
     logs = [cluster.broker(node).partitions.serve(TOPIC, 0).log for node in (LEADER, FOLLOWER)]
-    while any(log.purged_offset < end_offset for log in logs):
+    while any(log.state.purged_offset < end_offset for log in logs):
         await compact(cluster)
 
 
@@ -35,7 +35,7 @@ async def purge_up_to_the_end(cluster: Cluster) -> None:
     """Do what the removal of a transaction marker does."""
     for node in (LEADER, FOLLOWER):
         log = cluster.broker(node).partitions.serve(TOPIC, 0).log
-        await log.raise_purged_offset(log.log_end_offset)
+        await log.maintenance.raise_purged_offset(log.log_end_offset)
 
 
 @ANY_NODE

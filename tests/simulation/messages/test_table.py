@@ -256,7 +256,7 @@ async def test_a_table_that_may_have_missed_a_tombstone_is_rebuilt_unseen(level:
         await table.refresh()
         with disconnected():
             await write(cluster, None)
-            while not replica(cluster).log.purged_offset:
+            while not replica(cluster).log.state.purged_offset:
                 await compact(cluster)
         apply, seen = TableState.apply, []
 

@@ -33,7 +33,7 @@ class BackedUpCluster(TopicCluster):
 
         def is_freed() -> bool:
             logs = (self.replica(TOPIC, number, broker).log for broker in self.brokers())
-            return all(log.segments[0].base_offset >= offset for log in logs)
+            return all(log.state.segments[0].base_offset >= offset for log in logs)
 
         await until(is_freed, LIMIT_S, f"the deletion of the segments before {offset}")
 

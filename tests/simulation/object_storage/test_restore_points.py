@@ -57,7 +57,7 @@ async def test_a_clock_that_was_behind_expires_no_remote_record(history: str) ->
         await cluster.restart_all()
         if history == "one old record":
             await cluster.write(20)
-            await cluster.replica().log.checkpoint()
+            await cluster.replica().log.maintenance.checkpoint()
             await cluster.kill(1)
             set_clocks(0)
             await cluster.start(1)

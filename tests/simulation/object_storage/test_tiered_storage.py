@@ -245,9 +245,9 @@ async def test_a_damaged_log_is_not_uploaded() -> None:
         cluster.stores.is_down = True
         await cluster.create(TIERED)
         await cluster.fill(range(40))
-        await cluster.replica().log.checkpoint()
+        await cluster.replica().log.maintenance.checkpoint()
         await cluster.restart_all()
-        cluster.node(1).disk.flip_bit(cluster.replica().log.segments[0].path, 70)
+        cluster.node(1).disk.flip_bit(cluster.replica().log.state.segments[0].path, 70)
         cluster.stores.is_down = False
         await until_obstacle(cluster, "damaged")
         assert not cluster.objects()

@@ -140,7 +140,7 @@ async def test_q8_compaction_neither_stops_a_group_nor_repeats_records() -> None
         for number in range(150):
             await cluster.write(number, key="stays" if number == 70 else "changes")
         log = cluster.replica().log
-        await until(lambda: log.compacted_offset == log.segments[-1].base_offset, LIMIT_S, "the compaction")
+        await until(lambda: log.compacted_offset == log.state.segments[-1].base_offset, LIMIT_S, "the compaction")
         remaining = list(await cluster.read())
         assert remaining[0] == 71
         assert list(await consumer.drain()) == remaining

@@ -129,7 +129,7 @@ async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.Monk
         await until(lambda: len(ids) < 2, 2 * LIMIT_S, "the expiry")
         await publish(cluster, request_of("c"))
         assert await cluster.final_values() == [*"abac"] * PARTITIONS
-        assert len([*cluster.leader(TOPIC).partitions.serve(TOPIC, 0).log.active_producers()]) <= 2
+        assert len([*cluster.leader(TOPIC).partitions.serve(TOPIC, 0).log.state.producers]) <= 2
 
 
 async def test_wrong_requests_write_nothing() -> None:

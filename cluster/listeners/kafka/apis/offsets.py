@@ -113,7 +113,7 @@ class KafkaOffsets:
             partition = self._partition(caller, "OffsetForLeaderEpoch", topic, query.partition)
             partition.leader()
             partition.check_epoch(query.current_leader_epoch)
-            partition.log.require_complete()
+            partition.log.state.require_complete()
         except OttlaError as error:
             return EpochEndOffset(partition=query.partition, error_code=error.code)
         epoch_end = partition.log.end_offset_for_epoch(query.leader_epoch)

@@ -90,6 +90,6 @@ class KafkaProducers:
                     coordinator_epoch=entry.last_marker.coordinator_epoch,
                     current_txn_start_offset=partition.log.open_transactions.get(producer_id, -1),
                 )
-                for producer_id, entry in partition.log.active_producers()
+                for producer_id, entry in partition.log.state.producers
             ),
         )

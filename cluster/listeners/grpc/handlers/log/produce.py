@@ -261,7 +261,7 @@ class _StreamSession:
 
     async def drained(self) -> None:
         """Wait until every request has been answered."""
-        while not self._in_flight.is_empty or self._responses:
+        while self._in_flight.requests or self._responses:
             self._idle.clear()
             await self._idle.wait()
 
