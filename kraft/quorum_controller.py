@@ -21,6 +21,7 @@ import msgspec
 
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
+from ottla.common.concurrency import wait_for_event
 from ottla.common.histogram import Durations
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -374,11 +375,7 @@ class QuorumController:
     async def _pause(self, seconds: float) -> None:
         loop = asyncio.get_running_loop()
         due_s = loop.time() + seconds
-        try:
-            async with asyncio.timeout(seconds):
-                await self._wake.wait()
-        except TimeoutError:
-            pass
+        await wait_for_event(self._wake, seconds)
         self._wake.clear()
         late_ms = int((loop.time() - due_s) * 1000)
         if late_ms >= HELD_UP_MS:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from ottla.chaos.scenario import ChaosScenario, Workload
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.producer import Producer
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.replication.partition_state import FollowerState
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
 from ottla.simulator.cluster import until
@@ -65,7 +66,11 @@ async def test_a_consumer_is_not_sent_to_a_follower_that_has_deleted_its_offset(
     def read_from(offset: int) -> int:
         reader = FetchClient(any_replica=True, near=lambda node: node == follower_id)
         position = FetchPosition("t", 0, offset, -1, 1000)
-        return FetchService(leader.partitions).read(ANYBODY, position, 1000, reader=reader, reads=BLOCKING).read_from
+        return (
+            FetchService(leader.partitions, TrafficCounters())
+            .read(ANYBODY, position, 1000, reader=reader, reads=BLOCKING)
+            .read_from
+        )
 
     await until(lambda: cluster.is_whole() and read_from(1) == follower_id, 30, "the follower's return")
     assert read_from(0) == -1

@@ -46,11 +46,11 @@ class Dispatcher:
         authorizer: Authorizer,
         quotas: ClientQuotas,
         capacity: "Capacity",
-        streams: StreamLimiter | None = None,
+        streams: StreamLimiter,
         metrics: CallMetrics | None = None,
     ) -> None:
         """A node's gRPC listeners share `capacity` and `streams`."""
-        self.streams = streams or StreamLimiter()
+        self.streams = streams
         self._authorizer = authorizer
         self._quotas = quotas
         self._capacity = capacity

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.replication import frames
 from ottla.cluster.replication.frames import (
@@ -54,7 +55,7 @@ async def test_a_caught_up_follower_is_reported() -> None:
     lead(leader, 1)
     there, here = pipes()
     led = Led(leader)
-    session = LeaderSession(there, led, SetClock(), quota())
+    session = LeaderSession(there, led, SetClock(), quota(), Pace())
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
     await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
     await until(lambda: led.caught_up == [leader], 1.0, "the word")
@@ -66,7 +67,7 @@ async def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_win
     """A5: the data in flight is bounded in bytes, however large the log is."""
 
     there, here = pipes()
-    session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
+    session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota(), Pace())
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
     await here.send(encode(FollowerFrame(broker_epoch=20)))
     await here.send(encode(FollowerFrame([subscription(1)])))
@@ -85,7 +86,7 @@ async def test_a_session_with_a_full_window_waits_without_polling(monkeypatch: p
     """This test counts rounds of the loop, because polling would stop the virtual clock."""
 
     there, here = pipes()
-    session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
+    session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota(), Pace())
     next_frame = Mock(wraps=session._next_frame)
     monkeypatch.setattr(session, "_next_frame", next_frame)
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
@@ -113,7 +114,7 @@ async def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(request_: Su
     leader = replica(1)
     lead(leader, 1)
     there, here = pipes()
-    session = LeaderSession(there, Led(leader), SetClock(), quota())
+    session = LeaderSession(there, Led(leader), SetClock(), quota(), Pace())
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
     await here.send(encode(FollowerFrame([request_], broker_epoch=20)))
     news = decode_leader_frame(await here.receive())
@@ -128,7 +129,7 @@ async def _subscribed(work: "Callable[[LeaderState, Partition, Pipe], object]") 
     state = lead(leader, 1, min_isr=1)
     append(leader, b"a")
     there, here = pipes()
-    session = LeaderSession(there, Led(leader), SetClock(), quota())
+    session = LeaderSession(there, Led(leader), SetClock(), quota(), Pace())
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
     await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
     await here.receive()
@@ -217,7 +218,7 @@ def test_a_new_epoch_ends_the_subscriptions_of_the_last() -> None:
 @pytest.mark.parametrize("garbage", [b"", b"\xff", b"\x92\x01\x02", bytes(1000)])
 async def test_garbage_ends_the_leaders_session_and_nothing_else(garbage: bytes) -> None:
     there, here = pipes()
-    session = LeaderSession(there, Led(), SetClock(), quota())
+    session = LeaderSession(there, Led(), SetClock(), quota(), Pace())
     await here.send(garbage)
     with pytest.raises(msgspec.MsgspecError):
         await session.serve_follower()
@@ -227,7 +228,7 @@ async def test_a_former_leader_notifies_its_followers() -> None:
     leader = replica(1)
     lead(leader, 1)
     there, here = pipes()
-    session = LeaderSession(there, Led(leader), SetClock(), quota())
+    session = LeaderSession(there, Led(leader), SetClock(), quota(), Pace())
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
     await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
     decode_leader_frame(await here.receive())
@@ -245,7 +246,7 @@ async def test_a_frame_has_a_bounded_number_of_small_batches() -> None:
         lead(leader, 1)
         leader.append_as_leader(batch(b"x") * 1500, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
     there, here = pipes()
-    session = LeaderSession(there, Led(*leaders), SetClock(), quota())
+    session = LeaderSession(there, Led(*leaders), SetClock(), quota(), Pace())
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
     await here.send(encode(FollowerFrame([subscription(index + 1, index=index) for index in range(3)])))
     for expected in ([1500, 1500], [1500]):
@@ -258,7 +259,7 @@ async def test_a_single_append_is_sent_without_reading_the_log(monkeypatch: pyte
     leader = replica(1)
     lead(leader, 1)
     there, here = pipes()
-    session = LeaderSession(there, Led(leader), SetClock(), quota())
+    session = LeaderSession(there, Led(leader), SetClock(), quota(), Pace())
     serving = asyncio.get_running_loop().create_task(session.serve_follower())
     await here.send(encode(FollowerFrame([subscription(1)])))
     await here.receive()
@@ -281,7 +282,7 @@ async def test_a_purge_of_tombstones_that_were_not_sent_yet_ends_the_subscriptio
         leader.append_as_leader(batch(value, key=key), acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
     flush(leader)
     there, here = pipes()
-    serving = asyncio.create_task(LeaderSession(there, Led(leader), SetClock(), quota()).serve_follower())
+    serving = asyncio.create_task(LeaderSession(there, Led(leader), SetClock(), quota(), Pace()).serve_follower())
     # A higher superseding end would also end the subscription.
     request = msgspec.structs.replace(subscription(1, offset=1), granted=0, superseding_offset=4)
     await here.send(encode(FollowerFrame([request])))
@@ -306,7 +307,7 @@ async def test_a_failed_disk_read_ends_only_its_own_subscription() -> None:
         on.evict(0.01)
     disks[0].fail_reads = errno.EIO
     there, here = pipes()
-    serving = asyncio.create_task(LeaderSession(there, Led(*leaders), SetClock(), quota()).serve_follower())
+    serving = asyncio.create_task(LeaderSession(there, Led(*leaders), SetClock(), quota(), Pace()).serve_follower())
     await here.send(encode(FollowerFrame([subscription(1), subscription(2, index=1)])))
     for expected in ((1, ErrorCode.KAFKA_STORAGE_ERROR, 0), (2, ErrorCode.NONE, 1)):
         (update,) = decode_leader_frame(await asyncio.wait_for(here.receive(), 1))

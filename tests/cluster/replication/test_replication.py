@@ -169,7 +169,7 @@ async def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: by
         assert follower.log.end_offset_for_epoch(epoch) == end
     await follower.log.close()
     log = PartitionLog.open(on, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
-    again = Partition(follower.identity, "t", log, 2)
+    again = Partition(follower.identity, "t", log, 2, DiskGuard(log.disk))
     append(leader, b"after its restart")
     pair = Pair([leader], [again])
     await pair.run(pair.equal)
@@ -436,7 +436,7 @@ async def test_only_a_truncation_of_committed_records_leaves_a_stray_log(
     log = await create_log(directory, LogIdentity("t", str(TOPIC_ID), 0), LogConfig())
     for base_offset in range(3):
         log.append_as_follower(batch(base_offset=base_offset, leader_epoch=1))
-    follower, strays = Partition(TopicIdPartition(TOPIC_ID, 0), "t", log, 2), StrayLogs(directory)
+    follower, strays = Partition(TopicIdPartition(TOPIC_ID, 0), "t", log, 2, DiskGuard(log.disk)), StrayLogs(directory)
     follower.become_follower(1, 1)
     follower.follower_saw(2)
     await TruncationGuard(strays, 0).before_truncation(follower, offset)

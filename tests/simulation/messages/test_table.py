@@ -13,6 +13,7 @@ from ottla.client.table.conditional_write import ConditionalWrite
 from ottla.client.table.reader import TableReader
 from ottla.client.table.state import TableState
 from ottla.cluster.security.caller import THIS_BROKER
+from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.records.key_partition import partition_for_key
 from ottla.simulator.cluster import until
@@ -24,6 +25,7 @@ from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.known_roles import ANY_NODE, LEADER, Cluster, running
 from tests.simulation.messages.test_conditional import COMPACTED, compact, replica
 from tests.simulation.messages.test_conditional_refusals import grow
+from tests.support.refusals import raises_code
 
 pytestmark = pytest.mark.virtual_time
 
@@ -211,7 +213,7 @@ async def test_an_attempt_in_doubt_has_an_unknown_outcome_after_a_rebuild() -> N
 
 async def test_a_refusal_is_an_unknown_outcome_only_after_an_attempt_in_doubt() -> None:
     async with opened({"max.message.bytes": "1000"}) as (_, table):
-        with pytest.raises(ottla.BrokerError, match="MESSAGE_TOO_LARGE"):
+        with raises_code(ErrorCode.MESSAGE_TOO_LARGE, ottla.BrokerError):
             await table.update(KEY, lambda _: bytes(2000))
         with attempts(fail(LOST)), pytest.raises(ottla.UnknownOutcomeError, match="MESSAGE_TOO_LARGE"):
             await table.update(KEY, lambda _: bytes(2000))
@@ -432,13 +434,13 @@ async def test_a_table_needs_only_the_right_to_read(caplog: pytest.LogCaptureFix
         with pytest.raises(ottla.ClientError, match="deletes records by retention"):
             await table_of(cluster).start()
         async with table_of(cluster, allow_expiry=True) as table:
-            with pytest.raises(ottla.BrokerError, match="TOPIC_AUTHORIZATION_FAILED"):
+            with raises_code(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ottla.BrokerError):
                 await table.update(KEY, Increment())
             await table.refresh()
             assert "the table" not in caplog.text
             await acls.create_acls(THIS_BROKER, [deny(Operation.READ, ResourceKind.TOPIC, TOPIC, "User:*")], 5)
             await until(lambda: table.is_stale, 5, "the end of the call")
-            with pytest.raises(ottla.BrokerError, match="TOPIC_AUTHORIZATION_FAILED"):
+            with raises_code(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ottla.BrokerError):
                 len(table)
 
 

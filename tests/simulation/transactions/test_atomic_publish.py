@@ -12,7 +12,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
 from ottla.cluster.transactions.core import coordinator
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from ottla.records.record import BatchBuilder
 from ottla.simulator.channels import SimChannels
@@ -28,6 +28,7 @@ from tests.simulation.transactions.clients import (
     transaction_cluster,
 )
 from tests.support.callers import ANYBODY
+from tests.support.refusals import raises_code
 from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.virtual_time
@@ -110,7 +111,7 @@ async def test_a_retry_gets_the_first_offsets_after_a_failover_and_with_more_par
         await cluster.brokers()[0].admin.change(ANYBODY, CreatePartitions(topic=TOPIC, total_count=5), LIMIT_S)
         await cluster.restart(cluster.coordinator)
         assert await publish(cluster, request, 1) == positions
-        with pytest.raises(OttlaError, match="had other records"):
+        with raises_code(ErrorCode.INVALID_RECORD):
             await publish(cluster, request_of("a"))
 
 
@@ -176,7 +177,7 @@ async def test_a_retry_is_confirmed_after_its_topic_was_deleted() -> None:
         positions = await publish(cluster, request_of("a"))
         await cluster.brokers()[0].admin.change(ANYBODY, DeleteTopics(names=(TOPIC,)), LIMIT_S)
         assert await publish(cluster, request_of("a")) == positions
-        with pytest.raises(OttlaError, match="there is no topic"):
+        with raises_code(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
             await publish(cluster, request_of("b"))
 
 
@@ -202,5 +203,5 @@ async def test_a_node_that_is_cut_off_begins_no_transaction() -> None:
         for other in set(cluster.ids) - {broker.node_id}:
             cluster.cut(broker.node_id, other)
         await until(lambda: broker.lease.has_lost_cluster, LIMIT_S, "the end of its lease")
-        with pytest.raises(OttlaError, match="no lease from its cluster"):
+        with raises_code(ErrorCode.BROKER_NOT_AVAILABLE):
             await publish(cluster, request_of("refused"))

@@ -60,10 +60,10 @@ class GrpcProduce:
         errors: PartitionErrors,
         clock: Clock,
         requests: RequestDurations,
-        memory: RequestMemory | None = None,
+        memory: RequestMemory,
     ) -> None:
         """`memory` is shared by all requests on this node."""
-        self._memory = memory or RequestMemory()
+        self._memory = memory
         self._requests = requests
         self._handler = handler
         self.slow_requests = handler.slow_requests
