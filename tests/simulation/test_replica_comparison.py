@@ -288,7 +288,6 @@ async def test_a_scrub_position_with_a_further_field_keeps_its_contested_batches
         copies = broker_of(cluster, 2).repairs._copies
         for content, next_offset in ("uncontested-batches", 10), ("crcs", 30):
             copy = await copies.request_copy(Source(1), cluster.replica_on(2), range(30), Content(content))
-            assert copy is not None
             assert copy.next_offset == next_offset
 
 

@@ -89,7 +89,7 @@ WRITES = st.lists(
 
 @settings(max_examples=60, deadline=None)
 @given(WRITES)
-def test_compaction_keeps_the_latest_value_of_each_key(writes: list) -> None:  # type: ignore[type-arg]
+def test_compaction_keeps_the_latest_value_of_each_key(writes: list) -> None:
     disk, now_ms = SimDisk(random.Random(0)), NOW_MS
     log, model = new_log(disk), dict[bytes, bytes]()
     offsets: dict[int, tuple[bytes | None, bytes | None]] = {}
@@ -263,7 +263,7 @@ def test_merged_segments_do_not_exceed_the_segment_limits(settings: dict[str, in
     ends = [10, 20, 30, 35, 2**31 + 5]
     sizes = [100, 100, 100, 250, 60]
     facts = [DirtyFacts(base, end, size, 0, 0) for base, end, size in zip([0, *ends], ends, sizes, strict=False)]
-    assert grouped(facts, LogConfig(cleanup_policy="compact", **settings)) == expected  # type: ignore[arg-type]
+    assert grouped(facts, LogConfig(cleanup_policy="compact", **settings)) == expected
 
 
 def test_more_keys_than_fit_into_memory_are_compacted_in_several_runs(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -347,7 +347,7 @@ def test_changes_during_a_compaction_have_the_same_result_as_without_it(meanwhil
             assert segment_files(disk) == {segment.path for segment in log.state.segments}
         disk.kill()
         again = PartitionLog.open(disk, "t-0", CONFIG, clean=meanwhile is close, now_ms=NOW_MS)
-        alone.disk.kill()  # type: ignore[attr-defined]
+        alone.disk.kill()
         other = PartitionLog.open(alone.disk, "t-0", CONFIG, clean=False, now_ms=NOW_MS)
         if meanwhile in (cut, cut_the_last) and swapped[-1]:
             # Compaction has removed the values that the truncated records replaced.

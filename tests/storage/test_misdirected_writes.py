@@ -255,7 +255,6 @@ async def test_a_truncation_while_the_indexes_are_saved_does_not_mix_their_files
     asyncio.get_running_loop().call_soon(segment.index.truncate, 1)
     await index_files.save(disk, segment.stem, indexes)
     saved = index_files.load_crcs(disk, segment.stem, 0, segment.crc_sum)
-    assert saved is not None
     assert saved.offsets.encode_crcs() == crcs
 
 

@@ -140,7 +140,6 @@ async def test_a_snapshot_of_truncated_records_is_not_used() -> None:
     log.truncate_to(INTERVAL + 10)
     await flush(log)
     saved = log_checkpoint.load(log.disk, "t-0")
-    assert saved is not None
     assert INTERVAL in [snapshot.offset for snapshot in saved.snapshots]
     stale, segments = RecentSnapshots(saved.snapshots), log.state.segments[:-1]
     producers = run_steps(rewind_producers(segments, INTERVAL + 10, NOW_MS, stale, log.state.producers))

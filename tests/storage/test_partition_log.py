@@ -205,7 +205,6 @@ def test_lookups_by_time_work_with_timestamps_out_of_order(log: PartitionLog) ->
             assert (found.offset if found else None) == expected
     for end in range(1, 61):
         best = run(log.max_timestamp(end_offset=end))
-        assert best is not None
         assert best[:2] == (stamps.index(max(stamps[:end])), max(stamps[:end]))
     assert run(log.max_timestamp(end_offset=0)) is None
 
@@ -369,7 +368,6 @@ def test_lookups_by_time_skip_unreadable_batches(log: PartitionLog, shape: str) 
     end = log.log_end_offset
     readable = [header.base_offset for _, header in iter_headers(log.read(0, 9999, end_offset=end, reads=BLOCKING))]
     found = run(log.offset_for_timestamp(NOW_MS + 100, end_offset=end))
-    assert found is not None
     assert (found.offset, found.timestamp_ms) == (readable[2], NOW_MS + 500)
     newest = run(log.max_timestamp(end_offset=end))
     assert newest == found

@@ -54,7 +54,6 @@ def test_each_of_the_last_five_batches_is_recognized_with_its_offsets() -> None:
         log.append(header(number * 10, 10))
     for number in range(2, 7):
         mark = log.append(header(number * 10, 10))
-        assert mark is not None
         assert (mark.first_offset, mark.last_offset) == (number * 10, number * 10 + 9)
     with pytest.raises(OutOfOrderSequenceError):
         log.append(header(10, 10))
@@ -217,7 +216,6 @@ def test_retried_batches_are_stored_once(steps: list[tuple[int, int, int, int]])
         first = log.end - count
         for _ in range(lost):
             mark = log.append(sent)
-            assert mark is not None
             assert mark.first_offset == first
         next_sequence[producer] = sequence + count
 

@@ -78,7 +78,6 @@ def test_a_segment_without_entries_for_its_gaps_gets_checks_of_order_and_then_a_
     async def with_old_index() -> PartitionLog:
         log = await compacted_log()
         saved = index_files.load(log.disk, log.state.segments[0].stem, 0)
-        assert saved is not None
         await index_files.save(log.disk, log.state.segments[0].stem, saved._replace(offsets=OffsetIndex(0)))
         return restart(log)
 
@@ -87,7 +86,6 @@ def test_a_segment_without_entries_for_its_gaps_gets_checks_of_order_and_then_a_
         assert unreadable_offsets(log, intact) == []
         await log.maintenance.checkpoint()
         saved = index_files.load(log.disk, log.state.segments[0].stem, 0)
-        assert saved is not None
         assert saved.offsets.knows_gaps
 
         log = await with_old_index()

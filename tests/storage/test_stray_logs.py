@@ -91,7 +91,7 @@ def test_an_unreadable_stray_log_is_listed_with_the_reason(disk: SimDisk) -> Non
     run(story())
 
 
-async def _reopened(disk: SimDisk):  # type: ignore[no-untyped-def]
+async def _reopened(disk: SimDisk):
     disk.kill()
     return await loaded(disk)
 

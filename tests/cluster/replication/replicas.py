@@ -66,7 +66,7 @@ def flush(partition: Partition) -> None:
     log = partition.log
     pending_reply = log.state.begin_flush()
     for file in pending_reply.files:
-        file.node.saved(file.node.mark)  # type: ignore[attr-defined]
+        file.node.saved(file.node.mark)
     log.state.complete_flush(pending_reply)
     partition.flushed()
 

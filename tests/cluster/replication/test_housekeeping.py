@@ -127,7 +127,7 @@ def test_the_number_of_logs_cleaned_at_once_is_bounded(threads: int, together: i
 
     partitions = [filled(index, cleanup_policy="compact") for index in range(3)]
     for each in partitions:
-        each.log.compact = compact  # type: ignore[method-assign]
+        each.log.compact = compact
     manager: Any = SimpleNamespace(partitions={each.identity: each for each in partitions})
     clock = SetClock()
     simulate(Housekeeping(manager, clock, settings(threads), MetadataCache()).compact())
@@ -143,7 +143,7 @@ def test_retention_does_not_wait_for_a_long_compaction() -> None:
         return NOTHING
 
     async def story() -> None:
-        large.log.compact = compact  # type: ignore[method-assign]
+        large.log.compact = compact
         harness, _ = keeper(large, old, now_ms=NOW_MS + 2 * HOUR_MS)
         task = asyncio.get_running_loop().create_task(harness.run_housekeeping())
         await asyncio.sleep(70)
@@ -163,7 +163,7 @@ def slow_to_compact(index: int, topic: str, seconds: float) -> tuple[Partition, 
         return NOTHING
 
     partition.topic = topic
-    partition.log.compact = compact  # type: ignore[method-assign]
+    partition.log.compact = compact
     return partition, runs
 
 

@@ -181,7 +181,7 @@ def test_a_follower_acknowledges_what_is_synced_and_nothing_before() -> None:
 
     async def work(harness: Harness) -> None:
         log = (await harness.have()).log
-        harness.directory.disk.sync_seconds = (0.05, 0.05)  # type: ignore[attr-defined]
+        harness.directory.disk.sync_seconds = (0.05, 0.05)
         harness.manager.follow(T0, led_by(2, 1))
         number = (await harness.hears(2)).subscribe[0].subscription
         for offset in (0, 1):
@@ -222,7 +222,7 @@ def test_a_follower_that_cannot_cut_its_log_goes_offline() -> None:
         harness.manager.follow(T0, led_by(2, 1))
         number = (await harness.hears(2)).subscribe[0].subscription
         partition.append_as_follower(batch(leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
-        harness.directory.disk.fail_writes = errno.EIO  # type: ignore[attr-defined]
+        harness.directory.disk.fail_writes = errno.EIO
         cut = PartitionData(number, 0, 0, diverged_at=(0, 0))
         await harness.streams[2].send(encode(LeaderFrame([cut])))
         await until(lambda: harness.logs_lost == 1, 1.0, "the word that a log is lost")
@@ -267,7 +267,7 @@ def test_a_failed_sync_takes_the_replica_offline_until_a_restart() -> None:
     async def work(harness: Harness) -> None:
         await harness.have()
         partition = alone(harness)
-        harness.directory.disk.failing = "t-"  # type: ignore[attr-defined]
+        harness.directory.disk.failing = "t-"
         append(partition)
         harness.manager.request_flush(partition)
         await until(lambda: harness.logs_lost > 0, 5.0, "the word that a log is lost")
@@ -338,7 +338,6 @@ def test_an_isr_shrink_completes_waiting_requests() -> None:
         partition = harness.manager.partitions[T0]
         waiting = partition.committed(partition.append_as_leader(batch(), acks_all=True, now_wall_ms=NOW_MS, now_ms=0))
         flush(partition)
-        assert waiting is not None
         assert not waiting.done()
         harness.manager.update(T0, led_by(1, 1, isr=(1,), partition_epoch=1), 1)
         assert waiting.done()

@@ -327,7 +327,6 @@ async def test_many_partitions_share_a_frame_and_all_arrive() -> None:
         lead(each, 1)
         append(each, b"x" * 100)
     await pair.run(pair.equal)
-    assert pair.pipes is not None
     assert pair.pipes[0].frames < count / 5
 
 
@@ -349,7 +348,6 @@ def test_a_partition_that_cannot_be_sent_does_not_block_others(monkeypatch: pyte
                 await asyncio.sleep(1.0)
             assert pair.followers[0].log.log_end_offset == 1
             assert pair.streams == 1
-            assert pair.pipes is not None
             assert pair.pipes[0].frames < 60, "it is not asked for all the time"
 
         await pair.run(work)
@@ -405,7 +403,6 @@ async def test_garbage_and_broken_streams_make_the_follower_begin_again() -> Non
         append(pair.leaders[0], b"a")
         await pair.equal()
         for frame in (b"\xff", b"end"):
-            assert pair.pipes is not None
             pair.pipes[1].into.put_nowait(frame)
             append(pair.leaders[0], b"b")
             await pair.equal()

@@ -108,7 +108,6 @@ def test_spans_follow_the_conventions_for_messaging(spans: InMemorySpanExporter)
     assert [each.status.status_code for each in failed] == [StatusCode.ERROR] * 3
     (created,) = named(spans, "create sent")
     assert created.kind is SpanKind.PRODUCER
-    assert created.parent is not None
     assert created.parent.span_id == processed.context.span_id
     assert f"{created.context.span_id:016x}" in (dict(sent.headers)["traceparent"] or b"").decode()
     names = {each.name for each in spans.get_finished_spans()}

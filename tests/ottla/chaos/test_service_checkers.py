@@ -228,7 +228,6 @@ def test_a_loss_is_blamed_on_the_fault_at_the_time_when_the_record_was_due(
 def test_a_single_record_is_in_the_singular() -> None:
     verdict = judge_history(History(history(*PROBE)))
     assert verdict.anomalies[0].text.startswith("1 record of `orders` never reached")
-    assert verdict.service is not None
     assert "1 was in flight" in verdict.service.figures()
 
 

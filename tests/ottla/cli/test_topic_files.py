@@ -79,7 +79,6 @@ def test_the_commands_of_the_page_work(base_port: int) -> None:
 
     file.write_text(text.replace("replicas = 3", "replicas = 2"), encoding="utf-8")
     remedy = re.search("`(ottla .*)`", ottla("apply topics.toml").err)
-    assert remedy is not None
     assert ottla(remedy[1]).code == 0
     done = ottla("apply topics.toml --dry-run")
     assert (done.code, "ALLOW User:shop from * to WRITE topic 'orders'" in done.out) == (0, True)

@@ -47,7 +47,7 @@ class LostMetadata:
         wanted = Reassignment(topic=topic, partition=0, replicas=replicas)
         await self.call(AlterPartitionReassignments(reassignments=(wanted,)), lambda: self.knows(topic, replicas))
 
-    async def call(self, request: ControllerRequest, done) -> None:  # type: ignore[no-untyped-def]
+    async def call(self, request: ControllerRequest, done) -> None:
         """Send the request to a live node repeatedly, until `done()` holds."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + LIMIT_S

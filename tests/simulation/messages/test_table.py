@@ -456,11 +456,11 @@ async def test_a_client_that_is_started_twice_runs_its_tasks_once(kind: str) -> 
 async def test_mistakes_are_refused() -> None:
     async with opened() as (cluster, table):
         with pytest.raises(TypeError, match="keys are bytes"):
-            table.get("12A")  # type: ignore[call-overload]
+            table.get("12A")
         with pytest.raises(TypeError, match="is str, not bytes"):
-            await table.update(KEY, lambda _: "anna")  # type: ignore[arg-type, return-value]
+            await table.update(KEY, lambda _: "anna")
         with pytest.raises(TypeError, match="pass a plain function"):
-            await table.update(KEY, b"anna")  # type: ignore[arg-type]
+            await table.update(KEY, b"anna")
         with pytest.raises(ottla.ClientError, match="is not started"):
             len(table_of(cluster))
         await cluster.admin.alter_topic_configs(TOPIC, set_={"delete.retention.ms": "100"})

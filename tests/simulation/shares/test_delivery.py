@@ -101,7 +101,6 @@ async def test_a_new_group_starts_where_its_setting_says(reset: str, first_offse
 async def test_a_wrong_group_setting_is_refused_with_its_reason(key: str, value: str, reason: str) -> None:
     async with share_cluster() as cluster:
         refusal = await cluster.configure_group({key: value})
-        assert refusal is not None
         assert reason in refusal.message
 
 
