@@ -151,7 +151,9 @@ class LogReplacement:
             if partition and node_id in partition.replicas and partition.leader not in (NO_LEADER, node_id):
                 topics[identity], epochs[identity] = image.topics_by_id[identity.topic_id].name, partition.leader_epoch
                 replica = self._replicas.get(identity)
-                if replica is None or (replica.predates_unclean_election and node_id not in partition.isr):
+                if replica is None or (
+                    replica.compaction.predates_unclean_election(replica.unclean_epoch) and node_id not in partition.isr
+                ):
                     # It may have the last copy of records from before an unclean election.
                     epochs[identity] = 0
                     unconfirmed.add(identity)

@@ -27,6 +27,7 @@ from ottla.cluster.repair.copy_rules import (
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import FollowerState
+from ottla.cluster.replication.remote_part import uses_object_store
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.common.node_log import get_logger
 from ottla.kraft.metadata_cache import Metadata
@@ -103,7 +104,7 @@ def batch_crcs(partition: Partition, headers: Iterable[BatchHeader]) -> BatchCrc
     """Return the CRCs of a replica's batches. A foreign batch may look compacted where compaction has never been."""
     opened = partition.log
     # After an unclean election, a download may bring compacted batches without a superseding end.
-    may_be_downloaded = opened.config.compacts and partition.uses_object_store and partition.unclean_epoch
+    may_be_downloaded = opened.config.compacts and uses_object_store(partition) and partition.unclean_epoch
     is_known = opened.state.knows_superseding_end and not may_be_downloaded
     return crcs_of(headers, opened.state.superseding_end.end_offset if is_known else math.inf)
 

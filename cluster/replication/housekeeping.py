@@ -11,6 +11,7 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.replication.checkpoint_choice import logs_to_checkpoint
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import has_remote_part, uploaded_offset, uses_object_store
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.common.callbacks import Callbacks
@@ -225,7 +226,8 @@ class Housekeeping:
             await partition.log.maintenance.checkpoint()
 
     async def _delete_expired(self, partition: Partition, now_ms: int) -> None:
-        if deleted := await partition.delete_expired(now_ms):
+        end_offset = partition.log.local_start_offset if uses_object_store(partition) else partition.high_watermark
+        if deleted := await partition.delete_expired(now_ms, end_offset):
             log.info(
                 "old records deleted",
                 partition=partition.name,
@@ -235,18 +237,18 @@ class Housekeeping:
 
     async def _compact(self, partition: Partition, now_ms: int, limits: CompactionLimits) -> None:
         end_offset = partition.high_watermark
-        if partition.is_compaction_paused or partition.remote.is_downloading:
+        if partition.compaction.is_paused or partition.remote.is_downloading:
             return
-        if partition.uses_object_store:
+        if uses_object_store(partition):
             # Otherwise the backup could miss a tombstone, or the value that a key has at a restore point.
-            end_offset = min(end_offset, partition.uploaded_offset)
+            end_offset = min(end_offset, uploaded_offset(partition))
         registration = self._metadata.image.partition(*partition.identity)
         all_in_sync = registration is not None and len(registration.isr) == len(registration.replicas)
         result = await partition.log.compact(
             high_watermark=end_offset,
             now_ms=now_ms,
             may_purge=all_in_sync,
-            is_whole=not partition.has_remote_part,
+            is_whole=not has_remote_part(partition),
             limits=limits,
         )
         if result.unreadable:

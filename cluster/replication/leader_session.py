@@ -301,7 +301,9 @@ class LeaderSession:
         times = None
         end = partition.log.log_end_offset
         if subscription.next_offset < end and not subscription.waits_for_room:
-            superseding_offset = partition.superseding_offset_for(self._follower, subscription.next_offset)
+            superseding_offset = partition.compaction.superseding_offset_for(
+                state, self._follower, subscription.next_offset
+            )
             if max(subscription.superseding_offset, subscription.next_offset) < superseding_offset:
                 self._close(number)
                 return PartitionData(number, 0, 0, superseding_offset=superseding_offset)

@@ -6,6 +6,7 @@ from functools import partial
 from msgspec import Struct
 
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import is_remote
 from ottla.records.batch import iter_headers
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
@@ -35,7 +36,7 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
             local = await find_next_record(partition, partition.log.local_start_offset, reads_max)
             has_records = any(offset < chain.root.records_end for chain in partition.remote.chains)
             return NextRecord(offset, local.timestamp_ms) if has_records else local
-        if offset >= partition.high_watermark or partition.is_remote(offset):
+        if offset >= partition.high_watermark or is_remote(partition, offset):
             break
         batches, end, aborted = await read_without_blocking(partial(_read, partition, offset, max_bytes))
         for _, header in iter_headers(batches):

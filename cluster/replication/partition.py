@@ -2,13 +2,10 @@
 
 Check and append are one step: there is no `await` between reading the state and appending to the log.
 
-The replication protocol comes first: roles, appends and commits. Reads and truncation follow. The last sections cover
-object storage, compaction and disk failures, and can be skipped on a first reading.
+`remote_part` has the rules for a replica's records in an object store, and `replica_compaction` for its compaction.
 """
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple
 from uuid import UUID
@@ -18,12 +15,13 @@ from ottla.cluster.replication.commit_waiters import CommitWaiters
 from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
+from ottla.cluster.replication.replica_compaction import ReplicaCompaction
 from ottla.common.callbacks import Callbacks
 from ottla.common.wording import counted
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
-from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.records import stream
 from ottla.records.batch import batch_without_records
 from ottla.records.buffer import Buffer
@@ -33,7 +31,6 @@ from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooMany
 from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
-from ottla.storage.producers.errors import ConcurrentTransactionsError
 from ottla.storage.producers.producer_state import ProducerStates
 
 
@@ -52,7 +49,7 @@ class LogRead(NamedTuple):
 
 
 class Partition:
-    """A replica. Only its methods move its high watermark and the start of its log.
+    """A replica. Only its methods, and `uploaded_end` before it leads, move its high watermark and its log's start.
 
     `on_append` callbacks run when the leader's log grows. `on_commit` callbacks run when a reader should look again:
     the high watermark, the start or the role has changed.
@@ -86,11 +83,11 @@ class Partition:
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self.remote = NO_REMOTE_LOG
         """The part of the log that is in an object store, as in the newest metadata."""
+        self.compaction = ReplicaCompaction(log)
         self._node_id = node_id
-        self._compaction_pauses = 0
         self._guard = guard if guard is not None else DiskGuard(log.disk)
-        self._waiters = CommitWaiters()
-        self._deletion_waiters = CommitWaiters()
+        self._waiters = CommitWaiters()  # Appends beyond the high watermark. A change of role fails them.
+        self._deletion_waiters = CommitWaiters()  # Likewise, deletions that the ISR has not stored yet.
 
     # Roles.
 
@@ -210,6 +207,20 @@ class Partition:
             self._failed(error)
             raise
 
+    def append_restored(self, batches: Buffer, now_wall_ms: int) -> None:
+        """Append downloaded batches as the leader. They keep their offsets, and their leader epochs because committed
+        offsets name these. Raises the errors of `append_as_leader`.
+        """
+        state = self.require_writable(acks_all=True)
+        try:
+            self.log.append_as_follower(batches, AppendTimes(now_wall_ms, now_wall_ms))
+        except LogOfflineError as error:
+            self._failed(error)
+            raise
+        finally:
+            self.log.assign_leader_epoch(state.leader_epoch)
+        self.on_append.run()
+
     # Commits.
 
     @property
@@ -262,7 +273,7 @@ class Partition:
         assert self.log.local_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
         if not self.log.state.knows_superseding_end and isinstance(self.role, LeaderState):
             # The leader notes its own compactions. A value that kept rising would interrupt every follower that lags.
-            self.assume_superseding_end(min(reached, self.role.epoch_start_offset))
+            self.compaction.assume_superseding_end(min(reached, self.role.epoch_start_offset), self.role.leader_epoch)
         self._waiters.complete_up_to(reached)
         self.on_commit.run()
 
@@ -309,6 +320,17 @@ class Partition:
         if state.advance_high_watermark():
             self._high_watermark_moved()
 
+    def hold_commits(self) -> None:
+        """Keep the leader's high watermark where it is, until `release_commits` or the end of the leader epoch."""
+        self.leader().is_held = True
+
+    def release_commits(self) -> None:
+        """Let the high watermark advance again."""
+        if isinstance(self.role, LeaderState) and self.role.is_held:
+            self.role.is_held = False
+            if self.role.advance_high_watermark():
+                self._high_watermark_moved()
+
     # Reads.
 
     @property
@@ -316,6 +338,11 @@ class Partition:
         """The first offset for clients. Records below `log.local_start_offset` are only in an object store."""
         remote = self.remote
         return remote.start_offset if remote.chains else max(remote.start_offset, self.log.local_start_offset)
+
+    @property
+    def local_start_offset(self) -> int:
+        """The first offset that clients read from the disk. The log may still have deleted records before it."""
+        return max(self.remote.start_offset, self.log.local_start_offset)
 
     @property
     def last_stable_offset(self) -> int:
@@ -427,154 +454,16 @@ class Partition:
         if self._deletion_waiters:
             self._deletion_waiters.complete_up_to(self.leader().replicated_start_offset)
 
-    async def delete_expired(self, now_ms: int) -> int:
-        """Delete the expired segments and return how many. Raises LogOfflineError.
+    async def delete_expired(self, now_ms: int, end_offset: int) -> int:
+        """Delete the segments before `end_offset` that have expired by the wall clock; returns how many.
 
-        Args:
-            now_ms: Wall clock.
+        Raises LogOfflineError.
         """
-        end_offset = self.log.local_start_offset if self.uses_object_store else self.high_watermark
         deleted = await self.log.maintenance.delete_expired(now_ms, end_offset)
         if deleted:
             # Followers learn the new start even when nothing is written.
             self.on_commit.run()
         return deleted
-
-    # Object storage.
-
-    @property
-    def uses_object_store(self) -> bool:
-        """Whether only the leader applies retention, and commits the start offset to the metadata log."""
-        return self.log.config.is_backed_up or bool(self.remote.chains)
-
-    @property
-    def local_start_offset(self) -> int:
-        """The first offset that clients read from the disk. The log may still have deleted records before it."""
-        return max(self.remote.start_offset, self.log.local_start_offset)
-
-    @property
-    def uploaded_offset(self) -> int:
-        """Where the next upload begins."""
-        return max(self.remote.end_offset, self.start_offset)
-
-    @property
-    def has_remote_part(self) -> bool:
-        """Whether some records are only in an object store."""
-        return self.start_offset < self.log.local_start_offset or bool(self.remote.gaps)
-
-    def is_remote(self, offset: int) -> bool:
-        """Return whether a client must read an offset from an object store."""
-        if offset < self.log.local_start_offset:
-            return offset >= self.start_offset
-        return bool(self.remote.gaps) and offset < self.high_watermark and self.remote.is_in_gap(offset)
-
-    def hold_commits(self) -> None:
-        """Keep the leader's high watermark where it is, until `release_commits` or the end of the leader epoch."""
-        self.leader().is_held = True
-
-    def release_commits(self) -> None:
-        """Let the high watermark advance again."""
-        if isinstance(self.role, LeaderState) and self.role.is_held:
-            self.role.is_held = False
-            if self.role.advance_high_watermark():
-                self._high_watermark_moved()
-
-    def discard_log(self, end_offset: int) -> None:
-        """Continue with an empty log after the uploaded records, before a leader epoch. Raises LogOfflineError."""
-        assert end_offset <= self.uploaded_offset, f"{self.name} would skip offsets that were never uploaded"
-        assert self.log.log_end_offset <= self.local_start_offset, f"{self.name} would delete records"
-        self.log.state.truncate_fully_and_start_at(end_offset)
-        self.role.high_watermark = end_offset
-
-    def count_as_committed(self, offset: int) -> None:
-        """Raise the high watermark to an offset that was uploaded or deleted, before a leader epoch."""
-        assert offset <= min(self.uploaded_offset, self.log.log_end_offset), (self.log, self.remote, offset)
-        self.role.high_watermark = max(self.high_watermark, offset)
-
-    def append_restored(self, batches: Buffer, now_wall_ms: int) -> None:
-        """Append downloaded batches as the leader. They keep their offsets, and their leader epochs because committed
-        offsets name these. Raises the errors of `append_as_leader`.
-        """
-        state = self.require_writable(acks_all=True)
-        try:
-            self.log.append_as_follower(batches, AppendTimes(now_wall_ms, now_wall_ms))
-        except LogOfflineError as error:
-            self._failed(error)
-            raise
-        finally:
-            self.log.assign_leader_epoch(state.leader_epoch)
-        self.on_append.run()
-
-    def awaits_outcome(self, producer_id: int) -> bool:
-        """Return whether the log lacks the marker of a transaction that was uploaded. The store then decides it."""
-        first_offset = self.log.open_transactions.get(producer_id)
-        # After an unclean election, the log of an internal topic replaces its backup.
-        return first_offset is not None and self.remote.has_outcome(first_offset) and self.topic not in RESERVED_TOPICS
-
-    def require_known_outcome(self, producer_id: int) -> None:
-        """Raise ConcurrentTransactionsError if a batch or marker would join a transaction that has ended already."""
-        if self.awaits_outcome(producer_id):
-            raise ConcurrentTransactionsError(
-                f"{self.name} has lost the marker of producer {producer_id}, and waits for the object store to say how "
-                "its transaction has ended: try again, and see `ottla backup status`"
-            )
-
-    # Compaction.
-
-    @contextmanager
-    def pause_compaction(self) -> Iterator[None]:
-        """Begin no compaction while the log is copied: the copy could get a record but miss its tombstone."""
-        self._compaction_pauses += 1
-        try:
-            yield
-        finally:
-            self._compaction_pauses -= 1
-
-    @property
-    def is_compaction_paused(self) -> bool:
-        """Whether `pause_compaction` is in effect."""
-        return self._compaction_pauses > 0
-
-    @property
-    def predates_unclean_election(self) -> bool:
-        """Whether the log has got nothing from a leader since the last unclean election."""
-        return self.unclean_epoch > max(self.log.state.epochs.latest_epoch, self.log.state.superseding_end.epoch, 0)
-
-    @property
-    def may_have_lost_superseding_records(self) -> bool:
-        """Whether an unclean election may have lost records for which this log, or its leader's, lacks older ones.
-
-        That is so for a partial copy, and for every compacted log whose superseding end is unknown.
-        """
-        log = self.log
-        if log.config.compacts and not log.state.knows_superseding_end and self.predates_unclean_election:
-            return log.local_start_offset < log.log_end_offset
-        epoch, end_offset = log.state.superseding_end
-        return log.log_end_offset < end_offset and epoch < self.unclean_epoch
-
-    def assume_superseding_end(self, high_watermark: int) -> None:
-        """Take an unknown superseding end as the leader's high watermark: compaction reads only committed records.
-
-        A new leader's high watermark may be too low. It is reliable once it covers the records of earlier epochs.
-        """
-        log, epoch = self.log, self.role.leader_epoch
-        if log.state.knows_superseding_end:
-            return
-        log.state.assume_superseding_end(high_watermark, epoch)
-        has_epoch = log.state.epochs.latest_epoch >= epoch
-        epoch_start = log.end_offset_for_epoch(epoch - 1).end_offset if has_epoch else log.log_end_offset
-        if high_watermark >= epoch_start:
-            log.state.confirm_superseding_end()
-
-    def superseding_offset_for(self, follower: int, next_offset: int) -> int:
-        """Return the superseding end that the leader gives to a follower before the batches from `next_offset` on."""
-        state, log = self.leader(), self.log
-        is_complete = follower in state.isr and next_offset >= state.high_watermark
-        if log.state.knows_superseding_end or is_complete or not log.config.compacts:
-            return log.state.superseding_end.end_offset
-        # Any record of an earlier epoch may be committed. An in-sync replica is not told so: if such a record is lost
-        # in a clean failover, it would make the other replicas copy their logs again.
-        return max(log.state.superseding_end.end_offset, state.epoch_start_offset)
 
     # Full and failed disks.
 

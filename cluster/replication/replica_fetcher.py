@@ -282,7 +282,10 @@ class ReplicaFetcher:
 
     def _next_frame(self, crcs: dict[TopicIdPartition, int | None]) -> FollowerFrame | None:
         for identity in crcs:
-            if identity in self._to_subscribe and self._following[identity].partition.may_have_lost_superseding_records:
+            if identity not in self._to_subscribe:
+                continue
+            partition = self._following[identity].partition
+            if partition.compaction.may_have_lost_superseding_records(partition.unclean_epoch):
                 del self._to_subscribe[identity]
                 self._copy_again(self._following[identity], _SUPERSEDED_BY_LOST)
         subscribe = [
@@ -384,7 +387,7 @@ class ReplicaFetcher:
             else:
                 self._append(partition, data)
                 if following.gets_records:
-                    partition.assume_superseding_end(data.high_watermark)
+                    partition.compaction.assume_superseding_end(data.high_watermark, partition.role.leader_epoch)
                 if len(data.batches):
                     following.backoff.reset()
                 if data.local_start_offset > partition.log.log_end_offset:
@@ -471,7 +474,8 @@ class ReplicaFetcher:
             plan = await partition.log.plan_truncation(target)
             was_committed = target < max(partition.high_watermark, partition.log.compacted_offset)
             must_copy_again = was_committed and partition.log.config.compacts
-            becomes_stray_log = must_copy_again and partition.predates_unclean_election
+            predates_election = partition.compaction.predates_unclean_election(partition.unclean_epoch)
+            becomes_stray_log = must_copy_again and predates_election
             if self._by_number.get(number) is following and not becomes_stray_log:
                 await self._truncations.before_truncation(partition, target)
             if self._by_number.get(number) is not following:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.read_replica import ReplicaBehindError
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import RemoteState
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
@@ -33,11 +34,11 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
     if remote.state is RemoteState.SEARCHING:
         return False
     if missing and (missing.stop == remote.start_offset or is_restored):
-        partition.discard_log(missing.stop)
+        _discard_log(partition, missing.stop)
     elif partition.topic in RESERVED_TOPICS:
         # Coordinators read only the local log. After an unclean election, it replaces the backup.
         _fill(partition, missing, epoch, now_ms)
-        partition.count_as_committed(remote.start_offset)
+        _count_as_committed(partition, remote.start_offset)
     elif diverged_offset(partition, registration.unclean_epoch) is not None or (
         missing and (remote.leader_epoch != epoch or remote.without_gaps(missing))
     ):
@@ -45,17 +46,32 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
     else:
         _fill(partition, missing, epoch, now_ms)
         # Only committed records are uploaded or deleted.
-        partition.count_as_committed(min(missing.start, missing.stop))
+        _count_as_committed(partition, min(missing.start, missing.stop))
     # An unclean election may choose a partial copy, which lacks records whose tombstones or newer values were beyond
     # its end. Replicas that still have such records must end before its purged offset, and those that have copied it
     # again must not. The empty batches raise that offset to the superseding end. A download brings these offsets.
     if not remote.is_downloading:
-        if partition.may_have_lost_superseding_records and len(registration.isr) + len(registration.elr) == 1:
+        is_only_eligible = len(registration.isr) + len(registration.elr) == 1
+        if partition.compaction.may_have_lost_superseding_records(partition.unclean_epoch) and is_only_eligible:
             # A winner that does not know its superseding end may be such a copy.
             log.state.assume_superseding_end(log.log_end_offset + 1, log.state.epochs.latest_epoch)
         end_offset = max(log.state.purged_offset, log.state.superseding_end.end_offset)
         _fill(partition, range(log.log_end_offset, end_offset), epoch, now_ms)
     return True
+
+
+def _discard_log(partition: Partition, end_offset: int) -> None:
+    """Continue with an empty log after the uploaded records. Raises LogOfflineError."""
+    assert end_offset <= uploaded_offset(partition), f"{partition.name} would skip offsets that were never uploaded"
+    assert partition.log.log_end_offset <= partition.local_start_offset, f"{partition.name} would delete records"
+    partition.log.state.truncate_fully_and_start_at(end_offset)
+    partition.role.high_watermark = end_offset
+
+
+def _count_as_committed(partition: Partition, offset: int) -> None:
+    """Raise the high watermark to an offset that was uploaded or deleted."""
+    assert offset <= min(uploaded_offset(partition), partition.log.log_end_offset), (partition.log, offset)
+    partition.role.high_watermark = max(partition.high_watermark, offset)
 
 
 def _fill(partition: Partition, offsets: range, leader_epoch: int, now_ms: int) -> None:

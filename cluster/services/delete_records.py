@@ -10,6 +10,7 @@ from ottla.cluster.errors import NotLeaderOrFollowerError, ReplicasTimedOutError
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import uses_object_store
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topic_guard import check_not_internal
@@ -84,12 +85,12 @@ class DeleteRecordsService:
                 self.on_audit_event.run(
                     AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=f"topic:{topic}", detail=detail)
                 )
-                if self._remote is not None and partition.uses_object_store:
+                if self._remote is not None and uses_object_store(partition):
                     await self._remote().delete_before(partition, start_offset)
                 else:
                     partition.advance_local_start(start_offset)
             # The leader may have the deletion already, from an attempt that was not confirmed.
-            if self._remote is None or not partition.uses_object_store:
+            if self._remote is None or not uses_object_store(partition):
                 await _store_start(partition, min(start_offset, partition.log.local_start_offset), timeout_s)
             self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
         except OttlaError as error:

@@ -35,6 +35,7 @@ from ottla.cluster.limits.send_budget import SMALL_BYTES, Reservation
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
+from ottla.cluster.replication.remote_part import is_remote
 from ottla.cluster.replication.uploaded_end import require_known_gaps
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.changed_partitions import ChangedPartitions
@@ -184,7 +185,7 @@ class FetchService:
                 if redirect is not None:
                     return redirect
             offset, max_bytes = request.offset, min(max_bytes, request.max_bytes)
-            if self._remote is not None and partition.is_remote(offset):
+            if self._remote is not None and is_remote(partition, offset):
                 read, aborted = self._remote().read(partition, offset, max_bytes, min_one_batch=min_one_batch)
             else:
                 read = partition.read_to_high_watermark(

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import has_remote_part
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.remote_tier import RemoteTier
@@ -105,7 +106,7 @@ class OffsetService:
             local = await partition.log.max_timestamp(end_offset=end_offset)
         else:
             local = await partition.log.offset_for_timestamp(timestamp_ms, end_offset=end_offset)
-        if self._remote is not None and partition.has_remote_part:
+        if self._remote is not None and has_remote_part(partition):
             remote = await self._remote().offset_for_timestamp(partition, timestamp_ms)
             # After an unclean election, remote records may follow local ones.
             if remote and (local is None or _rank(remote, timestamp_ms) < _rank(local, timestamp_ms)):

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import require_known_outcome
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.producers.errors import ConcurrentTransactionsError, InvalidProducerEpochError
@@ -74,7 +75,7 @@ class ProducerTransaction:
                 f"the transaction of {self._transactional_id!r} in epoch {producer.epoch} has ended: it has timed "
                 "out, or another producer has this transactional id"
             )
-        partition.require_known_outcome(producer.producer_id)
+        require_known_outcome(partition, producer.producer_id)
         if not self.needs_verification(partition, producer):
             return
         result = self._results.get((partition, partition.leader_epoch, producer))

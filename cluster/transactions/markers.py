@@ -15,6 +15,7 @@ from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
+from ottla.cluster.replication.remote_part import require_known_outcome
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
@@ -94,7 +95,7 @@ class MarkerWriter:
         try:
             partition = self._partitions.serve(target.topic, target.partition)
             partition.leader_in(target.leader_epoch)
-            partition.require_known_outcome(append.marker.producer.producer_id)
+            require_known_outcome(partition, append.marker.producer.producer_id)
             if target.topic == OFFSETS_TOPIC:
                 appended = self._groups.shard_at(target.partition).append_marker(append)
             else:

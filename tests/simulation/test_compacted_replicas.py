@@ -112,7 +112,7 @@ async def test_a_copy_from_two_leaders_has_no_aborted_record() -> None:
     """Node 2 still has the aborted record, and node 3 has removed its marker."""
 
     async with replicated_topic((2, 3, 1), COMPACTED) as cluster:
-        with cluster.replica_on(2).pause_compaction():
+        with cluster.replica_on(2).compaction.pause():
             producer = await RawProducer(cluster, True).init()
             await cluster.write("first", key="other")
             await producer.send("aborted")

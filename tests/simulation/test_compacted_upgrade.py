@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from ottla.cluster.replication import high_watermarks
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.simulator.cluster import until
@@ -38,7 +38,13 @@ OLDEST_CHECKPOINT_FIELDS = 11
 @pytest.fixture(autouse=True)
 def node_5_never_compacts(monkeypatch: pytest.MonkeyPatch) -> None:
     """A copy that compacts on its own would learn its superseding end."""
-    monkeypatch.setattr(Partition, "is_compaction_paused", property(lambda replica: replica._node_id == 5))
+    compact = Housekeeping._compact
+
+    async def compact_elsewhere(housekeeping, partition, *args):
+        if partition._node_id != 5:
+            await compact(housekeeping, partition, *args)
+
+    monkeypatch.setattr(Housekeeping, "_compact", compact_elsewhere)
 
 
 def compacted_topic(min_insync_replicas: int = 1) -> AbstractAsyncContextManager[ReplicatedTopic]:

@@ -462,7 +462,7 @@ async def test_a_log_that_gets_batches_without_a_tombstone_counts_as_purged() ->
     """Otherwise a replica that has missed the tombstone could continue from it, and would keep the deleted key."""
     async with replicated_topic((1, 2), COMPACTED | {"delete.retention.ms": "5000"}) as cluster:
         await write_keys_and_a_tombstone(cluster)
-        with cluster.replica_on(2).pause_compaction():
+        with cluster.replica_on(2).compaction.pause():
             await asyncio.sleep(5)
             await cluster.write("x" * 400)
             await cluster.write("x" * 400)
@@ -478,7 +478,7 @@ async def test_a_log_that_gets_batches_without_a_tombstone_counts_as_purged() ->
 
 async def test_a_copy_that_cannot_be_mixed_becomes_a_stray_log_when_the_loss_is_accepted() -> None:
     async with replicated_topic((1, 2), COMPACTED) as cluster:
-        with cluster.replica_on(2).pause_compaction():
+        with cluster.replica_on(2).compaction.pause():
             await write_keys_and_a_tombstone(cluster)
             flip(cluster, 1, 2)
             flip(cluster, 2, 0, segment=1)

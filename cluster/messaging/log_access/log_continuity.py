@@ -11,6 +11,7 @@ from uuid import UUID
 import msgspec
 
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import is_remote
 from ottla.errors import ErrorCode, OttlaError
 from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 
@@ -57,7 +58,7 @@ def epoch_before(partition: Partition, offset: int) -> int:
     """Return the leader epoch of the record before `offset`, or -1 if the replica no longer knows it."""
     if offset <= partition.start_offset:
         return UNDEFINED_EPOCH
-    if partition.is_remote(offset - 1):
+    if is_remote(partition, offset - 1):
         return LeaderEpochs(partition.remote.epochs).epoch_at(offset - 1)
     return partition.log.state.epochs.epoch_at(offset - 1)
 

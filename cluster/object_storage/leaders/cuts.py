@@ -14,6 +14,7 @@ from ottla.cluster.object_storage.leaders.compacted import has_erased_records
 from ottla.cluster.object_storage.messages import BackupError, CutStep
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.cluster.transactions.core.records import TransactionMetadata
 from ottla.common.concurrency import wait_for_event
 from ottla.errors import OttlaError
@@ -138,7 +139,7 @@ class LeaderCuts:
         else:
             # Until its followers answer, a new leader must assume that all records of earlier epochs are committed.
             ends = partition.last_stable_offset, max(state.high_watermark, state.epoch_start_offset)
-            if not has_store and (partition.uploaded_offset < ends[1] or has_erased_records(partition)):
+            if not has_store and (uploaded_offset(partition) < ends[1] or has_erased_records(partition)):
                 raise BackupError(f"{partition.name} cannot be uploaded")
             transactions, log_bytes = dict(partition.log.open_transactions), partition.log.size_bytes
             cut.pending[partition] = PartitionCut(start_offset, remote, leader_epoch, *ends, transactions, log_bytes)

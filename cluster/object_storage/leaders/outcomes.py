@@ -24,6 +24,7 @@ from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import awaits_outcome
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import Loss, LossState, RemoteLog, without
@@ -58,7 +59,7 @@ class Outcomes:
         waiting = {
             producer_id: first_offset
             for producer_id, first_offset in partition.log.open_transactions.items()
-            if partition.awaits_outcome(producer_id)
+            if awaits_outcome(partition, producer_id)
         }
         torn = _reported_offsets(partition)
         if waiting:
@@ -105,7 +106,7 @@ class Outcomes:
         partition.leader_in(epoch)
         entry, clock = partition.log.producer(producer_id), self._node.clock
         # Retention may have deleted the uploads meanwhile, and so have let the producer continue.
-        if entry is not None and partition.awaits_outcome(producer_id):
+        if entry is not None and awaits_outcome(partition, producer_id):
             # Higher epochs than the known ones could fence the producer or its coordinator.
             marker = Marker(ProducerIdAndEpoch(producer_id, entry.epoch), commit, entry.last_marker.coordinator_epoch)
             append = MarkerAppend(marker, None)
@@ -117,7 +118,7 @@ def needs_outcomes(partition: Partition) -> bool:
     """Return whether `end_transactions` is due."""
     first_offsets, remote = partition.log.open_transactions, partition.remote
     if next(iter(first_offsets.values()), remote.end_offset) < remote.end_offset and any(
-        map(partition.awaits_outcome, first_offsets)
+        awaits_outcome(partition, producer_id) for producer_id in first_offsets
     ):
         return True
     return bool(remote.torn_offsets) and _reported_offsets(partition) != remote.torn_offsets

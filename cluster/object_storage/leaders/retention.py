@@ -22,6 +22,7 @@ from ottla.cluster.object_storage.leaders.retention_rules import RetentionRules
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import uses_object_store
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import RemoteLog, entry_without_object, overlap
@@ -72,7 +73,7 @@ class Retention:
             await asyncio.sleep(self._node.config.log_retention_check_interval_ms / 1000)
             async with asyncio.TaskGroup() as tasks:
                 async for partition in in_slices(list(self._node.replicas.led())):
-                    if not partition.uses_object_store or partition.remote.is_downloading:
+                    if not uses_object_store(partition) or partition.remote.is_downloading:
                         continue
                     if (offset := self._rules(partition).start_offset()) > partition.log.local_start_offset:
                         tasks.create_task(self._delete_expired(partition, offset))
@@ -101,7 +102,7 @@ class Retention:
     def _note_clock_lag(self, lag: ClockLag) -> None:
         """The logs correct their append times, but objects do not change."""
         for partition in self._node.replicas.led():
-            if partition.uses_object_store:
+            if uses_object_store(partition):
                 earlier = self._clock_lags.get(partition)
                 by_ms = lag.by_ms + (earlier.by_ms if earlier else 0)
                 self._clock_lags[partition] = ClockLag(lag.first_ms, lag.last_ms + lag.by_ms - by_ms, by_ms)

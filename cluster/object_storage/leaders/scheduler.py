@@ -29,6 +29,7 @@ from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import ElectedState, LeaderState
+from ottla.cluster.replication.remote_part import has_remote_part, uploaded_offset, uses_object_store
 from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -225,7 +226,7 @@ class LeaderScheduler:
             is_tiered = max(local.config.local_retention_ms, local.config.local_retention_bytes) >= 0
             if remote.chains or (is_tiered and has_lost_metadata(partition)):
                 return Job.SEARCH
-        if remote.chains and not self._node.url and not partition.has_remote_part:
+        if remote.chains and not self._node.url and not has_remote_part(partition):
             return Job.FORGET
         if remote.chains and partition.topic in RESERVED_TOPICS and remote.leader_epoch < partition.unclean_epoch:
             return Job.REPLACE
@@ -233,7 +234,7 @@ class LeaderScheduler:
 
     def _retention_jobs(self, partition: Partition, progress: _Progress) -> list[Job]:
         now_ms, local, remote = self._node.clock.now_ms(), partition.log, partition.remote
-        if now_ms < progress.retention_check_ms or not partition.uses_object_store or self._cuts.is_pinned(partition):
+        if now_ms < progress.retention_check_ms or not uses_object_store(partition) or self._cuts.is_pinned(partition):
             return []
         jobs = []
         if self._retention.freeable_offset(partition, remote.end_offset) > local.local_start_offset:
@@ -244,14 +245,14 @@ class LeaderScheduler:
         if self._retention.has_expired_chunks(partition):
             jobs.append(Job.EXPIRE)
         expired = self._retention.freeable_offset(partition, partition.last_stable_offset)
-        if expired > partition.uploaded_offset:
+        if expired > uploaded_offset(partition):
             jobs.append(Job.UPLOAD)
         if not jobs:
             progress.retention_check_ms = now_ms + self._node.config.log_retention_check_interval_ms
         return jobs
 
     def _is_upload_due(self, partition: Partition, progress: _Progress) -> bool:
-        start, end, now_ms = partition.uploaded_offset, partition.last_stable_offset, self._node.clock.now_ms()
+        start, end, now_ms = uploaded_offset(partition), partition.last_stable_offset, self._node.clock.now_ms()
         if start >= end:
             progress.uploaded_ms = now_ms
             return False
@@ -289,7 +290,7 @@ class LeaderScheduler:
     async def _upload(self, partition: Partition, epoch: int) -> None:
         end_offset, now_ms = partition.last_stable_offset, self._node.clock.now_ms()
         await self._uploader.upload(partition, epoch, end_offset)
-        if partition.uploaded_offset >= end_offset:
+        if uploaded_offset(partition) >= end_offset:
             self._progress[partition].uploaded_ms = now_ms
 
     async def _replace(self, partition: Partition, epoch: int) -> None:
@@ -316,7 +317,7 @@ class LeaderScheduler:
     def obstacle(self, partition: Partition) -> str:
         """Return why a partition does not upload or does not free its disk, or ""."""
         progress, local = self._progress.get(partition), partition.log
-        if progress is None or not partition.uses_object_store:
+        if progress is None or not uses_object_store(partition):
             return ""
         for reason in filter(None, (pause.reason for pause in progress.pauses.values())):
             return reason
@@ -324,9 +325,9 @@ class LeaderScheduler:
             return f"is being restored: offset {local.log_end_offset} of {partition.remote.end_offset}"
         if not local.config.is_backed_up:
             return f"does not upload: {URL_KEY} is not set"
-        if local.config.compacts and partition.has_remote_part:
+        if local.config.compacts and has_remote_part(partition):
             return "compaction keeps all tombstones, because some records are only in the object store"
-        if partition.uploaded_offset >= partition.last_stable_offset < partition.high_watermark:
+        if uploaded_offset(partition) >= partition.last_stable_offset < partition.high_watermark:
             return f"uploads wait for the open transaction at offset {partition.last_stable_offset}"
         if 0 <= local.config.local_retention_bytes < local.size_bytes // 2:
             return "frees its disk in whole segments, once they are uploaded: a lower segment.bytes frees it sooner"

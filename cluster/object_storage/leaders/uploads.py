@@ -18,6 +18,7 @@ from ottla.cluster.object_storage.leaders.compacted import compacted_offset, has
 from ottla.cluster.object_storage.leaders.cuts import PartitionCut
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.kraft.metadata.remote_log import Loss, ObjectChain, RemoteLog, without
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.batch import parse_header
@@ -63,7 +64,7 @@ class Uploader:
 
     async def upload(self, partition: Partition, epoch: int, end_offset: int) -> None:
         """Upload and commit the next object. `end_offset` must not exceed the last stable offset."""
-        old, offsets = partition.remote, range(partition.uploaded_offset, end_offset)
+        old, offsets = partition.remote, range(uploaded_offset(partition), end_offset)
         if not offsets:
             return
         new = (
@@ -93,7 +94,7 @@ class Uploader:
 
     async def replace_backup(self, partition: Partition, epoch: int, end_offset: int) -> None:
         """Upload the whole local log again, at least up to `end_offset`."""
-        with partition.pause_compaction():
+        with partition.compaction.pause():
             await partition.log.until_compacted()
             old, is_unchanged = partition.remote, partition.log.state.unchanged()
             new = replace(old, compacted_offset=compacted_offset(partition))
@@ -113,7 +114,7 @@ class Uploader:
         """
         if has_erased_records(partition):
             await self.replace_backup(partition, cut.leader_epoch, cut.stable_offset)
-        while partition.uploaded_offset < cut.stable_offset:
+        while uploaded_offset(partition) < cut.stable_offset:
             await self.upload(partition, cut.leader_epoch, cut.stable_offset)
         partition.leader_in(cut.leader_epoch)
         remote = partition.remote if partition.start_offset == cut.start_offset else cut.remote

@@ -14,6 +14,7 @@ from ottla.cluster.object_storage.leaders.repairs import intact_chunks
 from ottla.cluster.object_storage.reads.chunk_cache import CachedChunk, ChunkCache
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.partition import LogRead, Partition
+from ottla.cluster.replication.remote_part import is_remote
 from ottla.cluster.services.remote_tier import DownloadPendingError
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -71,7 +72,7 @@ class RemoteReader:
         if following := self.cache.find(partition.identity, offsets[-1]):
             offsets = offsets + following.read_ahead
         for offset in offsets[:READ_AHEAD_CHUNKS]:
-            if partition.is_remote(offset) and self.cache.find(partition.identity, offset) is None:
+            if is_remote(partition, offset) and self.cache.find(partition.identity, offset) is None:
                 self._request(partition, offset)
 
     def _request(self, partition: Partition, offset: int) -> OttlaError | None:

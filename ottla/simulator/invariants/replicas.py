@@ -12,6 +12,7 @@ from uuid import UUID
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.records.batch import iter_headers, iter_validated
@@ -108,7 +109,7 @@ class ReplicaInvariants:
         if not self._image.restore.key:
             return 0
         # A replica that was just created does not know its remote log yet.
-        return max(replica.uploaded_offset, self._image.remote_log(*replica.identity).end_offset)
+        return max(uploaded_offset(replica), self._image.remote_log(*replica.identity).end_offset)
 
     def _check_candidate(self, node_id: int, candidate: Partition) -> None:
         offset, epoch = self._committed.get(candidate.identity, (0, 0))

@@ -40,7 +40,10 @@ def test_a_leader_assumes_no_uncommitted_record_for_itself_or_an_in_sync_followe
     leader = with_unknown_end(replica(1))
     lead(leader, 2)
     assert (leader.log.state.knows_superseding_end, leader.log.state.superseding_end.end_offset) == (False, 0)
-    assert (leader.superseding_offset_for(2, 1), leader.superseding_offset_for(3, 1)) == (0, 3)
+    assert (
+        leader.compaction.superseding_offset_for(leader.leader(), 2, 1),
+        leader.compaction.superseding_offset_for(leader.leader(), 3, 1),
+    ) == (0, 3)
     append(leader, b"d")
     leader.follower_acked(2, 4, broker_epoch=1, now_ms=0)
     assert (leader.log.state.knows_superseding_end, leader.log.state.superseding_end.end_offset) == (True, 3)
@@ -70,7 +73,7 @@ async def test_a_log_with_an_unknown_superseding_end_counts_as_a_partial_copy_af
     harness = await Harness.opened(disk())
     partition = with_unknown_end(await harness.have(COMPACTED))
     harness.manager.follow(T0, msgspec.structs.replace(led_by(-1, 2), unclean_epoch=2))
-    assert partition.may_have_lost_superseding_records
+    assert partition.compaction.may_have_lost_superseding_records(partition.unclean_epoch)
     harness.manager.lead(T0, msgspec.structs.replace(led_by(1, 3, isr=(1,)), unclean_epoch=3), 1)
     assert partition.log.state.purged_offset == partition.log.log_end_offset == 4, "every other replica must copy it"
 

@@ -9,6 +9,7 @@ from ottla.cluster.object_storage import service
 from ottla.cluster.object_storage.backups import restore_points
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.keys import TAIL, ObjectName
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.common.clock import wall_ms
 from ottla.kraft.metadata import requests as q
@@ -135,7 +136,7 @@ async def test_objects_that_are_lost_between_two_restore_points_are_noticed(is_t
         await cluster.until_healthy()
         to_ms = wall_ms()
         await cluster.fill(range(10, 80))
-        await until(lambda: cluster.replica().uploaded_offset > 40, LIMIT_S, "some uploads")
+        await until(lambda: uploaded_offset(cluster.replica()) > 40, LIMIT_S, "some uploads")
         if is_truncated:
             data, modified_ms = cluster.stores.objects[key := cluster.objects()[2]]
             cluster.stores.objects[key] = data[:-1], modified_ms
@@ -389,7 +390,7 @@ async def test_a_node_that_sees_another_store_commits_no_upload_and_confirms_no_
             await cluster.fetch_once(0)
         await cluster.until_problem("this one cannot or sees another store")
         assert (await cluster.back_up()).incomplete_partitions == 1
-        assert cluster.replica().uploaded_offset == 40
+        assert uploaded_offset(cluster.replica()) == 40
         assert not any(loss.needs_operator for loss in (await cluster.broker.object_storage.status()).losses)
         await restart_with_store(cluster, node_id, cluster.stores)
         await assert_restorable(cluster, numbered(range(80)))

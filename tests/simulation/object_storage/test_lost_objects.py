@@ -8,6 +8,7 @@ from ottla.client.admin import Admin
 from ottla.client.cluster_check import check_cluster
 from ottla.client.errors import BrokerError
 from ottla.cluster.object_storage.leaders.uploads import Uploader
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.kraft.metadata.errors import ResourceNotFoundError
 from ottla.kraft.metadata.remote_changes import LOSSES_MAX
 from ottla.kraft.metadata.requests import DeleteTopics
@@ -249,7 +250,7 @@ async def test_a_bug_fails_only_its_job(monkeypatch: pytest.MonkeyPatch) -> None
             await asyncio.sleep(30)
             assert 3 < cluster.broker.object_storage.unexpected_errors.count < 10
             assert await cluster.read(TOPIC) == numbered(range(80))
-        await until(lambda: cluster.replica().uploaded_offset > 60, LIMIT_S, "the uploads")
+        await until(lambda: uploaded_offset(cluster.replica()) > 60, LIMIT_S, "the uploads")
         with pytest.raises(TypeError):
             await cluster.stop()
         cluster.job_errors.clear()

@@ -8,6 +8,7 @@ import pytest
 from ottla.cluster.object_storage.keys import ObjectName
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.next_record import find_next_record
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.cluster.services.fetch import FetchPosition, Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.subscriptions import FetchSubscriptions
@@ -99,7 +100,7 @@ async def test_an_upload_that_was_not_committed_is_repeated_and_does_not_stop_re
         await cluster.fill(range(20, 60))
         cluster.stores.is_down, cluster.stores.latency_s = False, 4.0
         await until(lambda: cluster.objects() != before, LIMIT_S, "an object")
-        assert cluster.replica().uploaded_offset == 20, "the store's response is still on its way"
+        assert uploaded_offset(cluster.replica()) == 20, "the store's response is still on its way"
         await cluster.kill(cluster.leader(TOPIC).node_id)
         cluster.stores.latency_s = 0.01
         await cluster.until_remote(60)

@@ -10,6 +10,7 @@ from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.cluster.settings.log_settings import grows_without_limit
@@ -97,7 +98,7 @@ def _replica_log(partition: Partition, obstacle: str) -> pb.ReplicaLog:
         leads=isinstance(partition.role, LeaderState),
         local_start_offset=partition.local_start_offset,
         remote_bytes=partition.remote.size_bytes,
-        uploaded_offset=partition.uploaded_offset,
+        uploaded_offset=uploaded_offset(partition),
         obstacle=obstacle,
         grows_without_limit=grows_without_limit(partition.topic, partition.log.config),
     )
