@@ -92,9 +92,9 @@ class LeaderSession:
     """Sends a follower the records it lacks, within the window, and applies its acknowledgements."""
 
     def __init__(
-        self, stream: PeerStream, replicas: LedReplicas, clock: Clock, quota: ReplicationQuota, pace: Pace | None = None
+        self, stream: PeerStream, replicas: LedReplicas, clock: Clock, quota: ReplicationQuota, pace: Pace
     ) -> None:
-        self._pace = pace or Pace()
+        self._pace = pace
         self.received_frames = 0
         self._stream = stream
         self._replicas = replicas

@@ -61,7 +61,7 @@ class Partition:
         topic: str,
         log: PartitionLog,
         node_id: int,
-        guard: DiskGuard | None = None,
+        guard: DiskGuard,
         high_watermark: int = 0,
     ) -> None:
         """Create a replica without a leader, with the high watermark that was stored before the last stop."""
@@ -85,7 +85,7 @@ class Partition:
         """The part of the log that is in an object store, as in the newest metadata."""
         self.compaction = ReplicaCompaction(log)
         self._node_id = node_id
-        self._guard = guard if guard is not None else DiskGuard(log.disk)
+        self._guard = guard
         self._waiters = CommitWaiters()  # Appends beyond the high watermark. A change of role fails them.
         self._deletion_waiters = CommitWaiters()  # Likewise, deletions that the ISR has not stored yet.
 

@@ -141,15 +141,12 @@ class FetchService:
     """Reads committed records for consumers and waits for new ones."""
 
     def __init__(
-        self,
-        partitions: ServedPartitions,
-        traffic: TrafficCounters | None = None,
-        remote: Callable[[], RemoteTier] | None = None,
+        self, partitions: ServedPartitions, traffic: TrafficCounters, remote: Callable[[], RemoteTier] | None = None
     ) -> None:
         self._remote = remote
         self._partitions = partitions
         self._find = partitions.find
-        self._traffic = traffic or TrafficCounters()
+        self._traffic = traffic
         self.clients = self._traffic.clients
 
     def partition(self, caller: Caller, topic: str, index: int) -> Partition:

@@ -25,7 +25,7 @@ def disk() -> SimDisk:
 def replica(node_id: int, index: int = 0, *, on: SimDisk | None = None, guard: DiskGuard | None = None) -> Partition:
     """An empty replica of `t-<index>`."""
     log = PartitionLog.create(on or disk(), f"t-{index}", LogConfig(), now_ms=NOW_MS)
-    return Partition(TopicIdPartition(TOPIC_ID, index), "t", log, node_id, guard)
+    return Partition(TopicIdPartition(TOPIC_ID, index), "t", log, node_id, guard or DiskGuard(log.disk))
 
 
 def lead(
