@@ -36,11 +36,10 @@ import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, NoReturn, Self, TypeVar, cast
+from typing import Any, NamedTuple, NoReturn, TypeVar, cast
 
 import grpc
 import grpc.aio
-from google.protobuf.message import DecodeError
 from grpc._cython import cygrpc  # type: ignore[attr-defined]  # noqa: TID251
 
 from ottla.cluster.grpc_server.admission import Queue, RefusalStatus, TimedQueue
@@ -218,9 +217,6 @@ class BurstServer:
         """Register services."""
         self._services += handlers
 
-    def add_registered_method_handlers(self, _service: str, _handlers: Mapping[str, Any]) -> None:
-        """Do nothing: generated code also passes the same handlers to `add_generic_rpc_handlers`."""
-
     def add_insecure_port(self, address: str) -> int:
         """Bind an address and return its port. Raises RuntimeError."""
         port: int = self._server.add_http2_port(address.encode())
@@ -368,7 +364,7 @@ class BurstServer:
 
 
 class _Call:
-    """One call. Its handler gets it as the `grpc.aio.ServicerContext`, and as the iterator of a stream's requests.
+    """One call. Its handler gets it as the `grpc.aio.ServicerContext`, and reads requests from it, as bytes.
 
     As with grpc.aio, a handler is cancelled when its caller leaves or its deadline passes, but see WATCH_S. Before
     that, `read` may return EOF and `write` may raise InternalError.
@@ -404,7 +400,7 @@ class _Call:
             else:
                 self.watch_caller()
             try:
-                if (request := self if method.handler.request_streaming else await self.read()) is grpc.aio.EOF:
+                if (request := None if method.handler.request_streaming else await self.read()) is grpc.aio.EOF:
                     await self.abort(grpc.StatusCode.INVALID_ARGUMENT, "the call has ended without its request")
                 response = await run_handler(method.function, request, self)
             finally:
@@ -419,8 +415,6 @@ class _Call:
                 raise asyncio.CancelledError
         except grpc.aio.AbortError:
             return
-        except DecodeError as error:
-            await self.send_status(grpc.StatusCode.INVALID_ARGUMENT, f"the request cannot be decoded: {error}")
         except grpc.aio.InternalError:
             raise asyncio.CancelledError from None
         except Exception as error:  # noqa: BLE001 - a bug must only fail its call
@@ -504,11 +498,7 @@ class _Call:
                 method.queue.leave(self)
             else:
                 method.queue.note_request(self, len(data), self.left_s())
-        decode = method.handler.request_deserializer
-        try:
-            request.set_result(grpc.aio.EOF if data is None else decode(data) if decode else data)
-        except DecodeError as error:
-            request.set_exception(error.with_traceback(None))
+        request.set_result(grpc.aio.EOF if data is None else data)
 
     def on_timeout(self) -> None:
         """Give up waiting in the queue."""
@@ -522,14 +512,6 @@ class _Call:
         request, self._request = self._request, None
         if request is not None and not request.done():
             request.set_exception(grpc.aio.AbortError())
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> object:
-        if (request := await self.read()) is grpc.aio.EOF:
-            raise StopAsyncIteration
-        return request
 
     def expect_more(self) -> None:
         """Record that another write, or the end of the call, follows the next write without any wait."""

@@ -1,6 +1,6 @@
 """The steps of a call of ottla.v1, in their order. `table.py` says what each step does for each method.
 
-A node runs one of two gRPC servers: our burst server (`transport/`), or grpc.aio's as a fallback. Both enter at
+A node runs one of two gRPC servers: our burst server (`grpc_server/`), or grpc.aio's as a fallback. Both enter at
 `serve_unary` or `serve_stream`, and so do the simulator and the calls that a console forwards. The HTTP listener has
 its own logins, formats, metrics and status codes, and enters at `answer_request`.
 

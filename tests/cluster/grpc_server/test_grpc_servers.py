@@ -57,8 +57,8 @@ def test_the_four_kinds_of_calls(new_server: ServerFactory, loop: Any) -> None:
         for letter in request:
             yield bytes([letter])
 
-    async def join(requests: AsyncIterator[bytes], _context: Any) -> bytes:
-        return b"".join([request async for request in requests])
+    async def join(_requests: object, context: Any) -> bytes:
+        return b"".join([await context.read() for _ in range(4)])
 
     async def echo_stream(_requests: object, context: Any) -> None:
         while (request := await context.read()) is not grpc.aio.EOF:
