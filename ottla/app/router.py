@@ -104,7 +104,8 @@ class Router:
                 compiled pattern allows those topics instead. A request that names another topic becomes a dead letter.
             timeout: How long a call may take, such as "30s". Then an async function is cancelled, which counts as a
                 failed attempt. A plain function cannot be cancelled, and is reported in the log.
-            rate_limit: How often calls may begin, such as "10/s", over all partitions of a process.
+            rate_limit: How often calls may begin, such as "10/s", over all partitions of a process. Filtered and
+                expired records do not count.
             max_concurrency: How many calls may run at a time, over all partitions of a process.
             priority: Higher ones get the free slots of `App(max_concurrency=...)` first.
             dead_letter_expired: A record whose `ttl` has passed becomes a dead letter, instead of being skipped.

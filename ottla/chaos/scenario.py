@@ -458,7 +458,7 @@ class ChaosScenario(_Section, frozen=True):
     fault_every: Annotated[float, Meta(ge=0.5, le=86_400)] = 5.0
     """Seconds from the start of a fault to the start of the next."""
     overlap: bool = False
-    """Faults begin at random times and do not wait for the cluster to recover."""
+    """Faults begin at random times and do not wait for the cluster to recover. Damage never overlaps."""
     host_load: Annotated[float, Meta(ge=0, le=1)] = 0.0
     """The share of each core that other programs use, while the test runs its own processes."""
     node_config: dict[str, str] = {}

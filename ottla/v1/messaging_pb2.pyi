@@ -88,7 +88,8 @@ class PublishRequest(_message.Message):
     request_id: _builtins.str
     """A new UUID for each request (AIP-155). A request that is repeated within five minutes, at any node, is appended
     once; the same id with other records is rejected. Each principal has its own ids. A partition remembers its last
-    100,000 requests. Without an id, retries may duplicate records.
+    100,000 requests. Without an id, your own retries may duplicate records, and those of gRPC's retry policy fail
+    with REQUEST_ID_REQUIRED.
     """
     partition: _builtins.int
     """If absent, the key determines the partition, as with Kafka clients. Records without a key are assigned by the
