@@ -4,13 +4,14 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from types import TracebackType
 from typing import Self
 
-from ottla.client.administration import access, backups, groups, log_dirs, nodes, topics, transactions
-from ottla.client.administration.calls import AdminCalls
+from ottla.client.administration import access, backups, groups, topics, transactions
+from ottla.client.administration.calls import QUORUM_TIMEOUT_S, REPAIR_TIMEOUT_S, STORE_TIMEOUT_S, AdminCalls
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, raise_error
 from ottla.client.group_lookup import find_coordinator, list_groups
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS
 from ottla.v1 import admin_pb2 as pb
@@ -65,9 +66,20 @@ class Admin:
             assignments: The node ids of the replicas of partition 0, 1 and so on, instead of the two numbers.
             validate_only: Only check the request, and change nothing.
         """
-        return await topics.create_topic(
-            self._calls, name, partitions, replication_factor, configs, assignments, validate_only
+        topic = pb.NewTopic(
+            name=name,
+            partitions=partitions,
+            replication_factor=replication_factor,
+            configs=configs or {},
+            assignments=[
+                pb.ReplicaAssignment(partition=number, broker_ids=replicas)
+                for number, replicas in enumerate(assignments)
+            ],
         )
+        request = pb.CreateTopicsRequest(topics=[topic], validate_only=validate_only)
+        reply = await self._calls.ask(lambda stub: stub.CreateTopics, request)
+        raise_error(reply.topics[0])
+        return reply.topics[0]
 
     async def delete_topic(self, name: str) -> None:
         """Permanently delete a topic and its records.
@@ -75,7 +87,8 @@ class Admin:
         Args:
             name: The name of the topic.
         """
-        await topics.delete_topic(self._calls, name)
+        reply = await self._calls.ask(lambda stub: stub.DeleteTopics, pb.DeleteTopicsRequest(names=[name]))
+        raise_error(reply.topics[0])
 
     async def create_partitions(self, topic: str, total_count: int, *, validate_only: bool = False) -> None:
         """Add partitions to a topic.
@@ -85,7 +98,8 @@ class Admin:
             total_count: The number of partitions afterwards.
             validate_only: Only check the request, and change nothing.
         """
-        await topics.create_partitions(self._calls, topic, total_count, validate_only)
+        request = pb.CreatePartitionsRequest(topic=topic, total_count=total_count, validate_only=validate_only)
+        await self._calls.ask(lambda stub: stub.CreatePartitions, request)
 
     async def topics(self, names: Sequence[str] = (), *, catch_up: bool = False) -> list[pb.Topic]:
         """Describe topics and their partitions.
@@ -101,7 +115,7 @@ class Admin:
 
     async def describe_cluster(self) -> pb.DescribeClusterResponse:
         """Return the brokers, the controller and the metadata level."""
-        return await nodes.describe_cluster(self._calls)
+        return await self._calls.ask(lambda stub: stub.DescribeCluster, pb.DescribeClusterRequest())
 
     async def topic_configs(self, topic: str) -> list[pb.ConfigEntry]:
         """Return all settings of a topic with their values and sources.
@@ -137,7 +151,10 @@ class Admin:
             unset: The keys to remove, so that their defaults apply.
             validate_only: Only check the request, and change nothing.
         """
-        await topics.alter_configs(self._calls, resource, set_, unset, validate_only)
+        change = pb.ConfigChange(resource=resource, set=set_ or {}, unset=unset)
+        request = pb.AlterConfigsRequest(changes=[change], validate_only=validate_only)
+        reply = await self._calls.ask(lambda stub: stub.AlterConfigs, request)
+        raise_error(reply.resources[0])
 
     async def alter_topic_configs(
         self,
@@ -165,7 +182,10 @@ class Admin:
         Args:
             kind: The type of the resources.
         """
-        return await topics.config_resources(self._calls, kind)
+        reply = await self._calls.ask(
+            lambda stub: stub.ListConfigResources, pb.ListConfigResourcesRequest(types=[kind])
+        )
+        return [resource.name for resource in reply.resources]
 
     async def delete_records(self, topic: str, partition: int, before_offset: int = -1) -> int:
         """Delete the oldest records of a partition.
@@ -214,7 +234,10 @@ class Admin:
 
     async def reassignments(self) -> list[pb.OngoingReassignment]:
         """Return the ongoing moves."""
-        return await topics.reassignments(self._calls)
+        reply = await self._calls.ask(
+            lambda stub: stub.ListPartitionReassignments, pb.ListPartitionReassignmentsRequest()
+        )
+        return list(reply.reassignments)
 
     async def offsets(
         self, queries: Mapping[tuple[str, int], OffsetSpec | int]
@@ -238,7 +261,8 @@ class Admin:
         Args:
             transactional_id: The id that the producer was created with.
         """
-        return await transactions.describe_transaction(self._calls, transactional_id)
+        request = pb.DescribeTransactionRequest(transactional_id=transactional_id)
+        return (await self._calls.ask(lambda stub: stub.DescribeTransaction, request)).transaction
 
     async def abort_transaction(self, transaction: pb.DescribedTransaction) -> None:
         """Abort a transaction, and fence its producer. This is refused if it is no longer ongoing.
@@ -246,7 +270,13 @@ class Admin:
         Args:
             transaction: A result of `transactions` or `describe_transaction`.
         """
-        await transactions.abort_transaction(self._calls, transaction)
+        request = pb.AbortTransactionRequest(
+            transactional_id=transaction.transactional_id,
+            producer_id=transaction.producer_id,
+            producer_epoch=transaction.producer_epoch,
+            start_ms=transaction.start_ms,
+        )
+        await self._calls.ask(lambda stub: stub.AbortTransaction, request)
 
     async def hanging_transactions(self) -> list[pb.OpenTransaction]:
         """Return the open transactions that no coordinator knows, in all partitions that have a leader."""
@@ -260,7 +290,9 @@ class Admin:
             partition: The number of the partition.
             start_offset: The offset at which it begins, as `hanging_transactions` lists it.
         """
-        await transactions.abort_hanging_transaction(self._calls, topic, partition, start_offset)
+        request = pb.AbortHangingTransactionRequest(topic=topic, partition=partition, start_offset=start_offset)
+        leader = await self._calls.leader(topic, partition)
+        await self._calls.ask(lambda stub: stub.AbortHangingTransaction, request, node_id=leader)
 
     async def group_positions(
         self, node_id: int, group_id: str, offsets: Mapping[tuple[str, int], int]
@@ -390,11 +422,11 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        await nodes.unregister_broker(self._calls, node_id)
+        await self._calls.ask(lambda stub: stub.UnregisterBroker, pb.UnregisterBrokerRequest(node_id=node_id))
 
     async def describe_quorum(self) -> pb.DescribeQuorumResponse:
         """Describe the metadata quorum, as seen by its leader."""
-        return await nodes.describe_quorum(self._calls)
+        return await self._calls.ask(lambda stub: stub.DescribeQuorum, pb.DescribeQuorumRequest())
 
     async def add_voter(self, node_id: int) -> None:
         """Make a running node a voter. Waits until it has caught up with the metadata log.
@@ -402,7 +434,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        await nodes.add_voter(self._calls, node_id)
+        await self._calls.ask(lambda stub: stub.AddVoter, pb.AddVoterRequest(node_id=node_id), QUORUM_TIMEOUT_S)
 
     async def remove_voter(self, node_id: int) -> None:
         """Remove a node from the quorum.
@@ -410,7 +442,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        await nodes.remove_voter(self._calls, node_id)
+        await self._calls.ask(lambda stub: stub.RemoveVoter, pb.RemoveVoterRequest(node_id=node_id), QUORUM_TIMEOUT_S)
 
     async def transfer_quorum_leadership(self, node_id: int = -1) -> int:
         """Transfer the quorum's leadership to another voter.
@@ -421,7 +453,9 @@ class Admin:
         Returns:
             The id of the new leader.
         """
-        return await nodes.transfer_quorum_leadership(self._calls, node_id)
+        request = pb.TransferLeadershipRequest(node_id=node_id)
+        reply = await self._calls.ask(lambda stub: stub.TransferLeadership, request, QUORUM_TIMEOUT_S)
+        return reply.leader_id
 
     async def stop_obstacle(self, node_id: int) -> str:
         """Return what a node would wait for after SIGTERM; "" if the cluster can spare it now.
@@ -429,7 +463,9 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        return await nodes.stop_obstacle(self._calls, node_id)
+        return (
+            await self._calls.ask(lambda stub: stub.CheckSafeToStop, pb.CheckSafeToStopRequest(node_id=node_id))
+        ).obstacle
 
     async def update_metadata_level(self, level: int) -> int:
         """Raise the metadata level, which cannot be undone.
@@ -440,7 +476,8 @@ class Admin:
         Returns:
             The level afterwards.
         """
-        return await nodes.update_metadata_level(self._calls, level)
+        reply = await self._calls.ask(lambda stub: stub.UpdateMetadataLevel, pb.UpdateMetadataLevelRequest(level=level))
+        return reply.level
 
     # Quotas, ACLs and users.
 
@@ -477,7 +514,9 @@ class Admin:
         Args:
             matching: A filter, whose empty fields match every value; by default all ACLs match.
         """
-        return await access.acls(self._calls, matching)
+        return list(
+            (await self._calls.ask(lambda stub: stub.DescribeAcls, pb.DescribeAclsRequest(filter=matching))).acls
+        )
 
     async def create_acls(self, acls: Sequence[pb.Acl]) -> None:
         """Create ACLs; existing ones stay.
@@ -485,7 +524,7 @@ class Admin:
         Args:
             acls: The ACLs. `ottla.client.security.acl_roles` returns the usual ones.
         """
-        await access.create_acls(self._calls, acls)
+        await self._calls.ask(lambda stub: stub.CreateAcls, pb.CreateAclsRequest(acls=acls))
 
     async def delete_acls(self, filters: Sequence[pb.Acl]) -> list[pb.Acl]:
         """Delete the ACLs that match any of the filters, and return them.
@@ -493,7 +532,7 @@ class Admin:
         Args:
             filters: ACLs whose empty fields match every value. A filter without fields matches all.
         """
-        return await access.delete_acls(self._calls, filters)
+        return list((await self._calls.ask(lambda stub: stub.DeleteAcls, pb.DeleteAclsRequest(filters=filters))).acls)
 
     async def explain_access(
         self, principal: str, operation: str, kind: pb.AclResourceType.ValueType, name: str, *, host: str = ""
@@ -510,7 +549,10 @@ class Admin:
         Raises:
             ValueError: The operation is unknown.
         """
-        return await access.explain_access(self._calls, principal, operation, kind, name, host)
+        request = pb.ExplainAccessRequest(
+            principal=principal, host=host, operation=acl_operation(operation), resource_type=kind, resource_name=name
+        )
+        return await self._calls.ask(lambda stub: stub.ExplainAccess, request)
 
     async def users(self, names: Sequence[str] = ()) -> list[pb.ScramUser]:
         """Return users with their SCRAM mechanisms.
@@ -557,7 +599,7 @@ class Admin:
 
     async def backup_status(self) -> pb.DescribeBackupResponse:
         """Return the last restore point, what is left of a restore, and what fails."""
-        return await backups.backup_status(self._calls)
+        return await self._calls.ask(lambda stub: stub.DescribeBackup, pb.DescribeBackupRequest())
 
     async def restore_points(
         self, url: str = "", *, cluster_id: str = "", at_ms: int | None = None, topic: str = ""
@@ -570,7 +612,8 @@ class Admin:
             at_ms: Leave out those after this time, in milliseconds since the epoch.
             topic: List only the newest one of each topic that had this name.
         """
-        return await backups.restore_points(self._calls, url, cluster_id, at_ms, topic)
+        request = pb.ListRestorePointsRequest(url=url, cluster_id=cluster_id, at_ms=at_ms, topic=topic)
+        return await self._calls.ask(lambda stub: stub.ListRestorePoints, request, STORE_TIMEOUT_S)
 
     async def create_restore_point(self, timeout_s: float = 60.0) -> pb.RestorePoint:
         """Write a restore point with everything that is committed now.
@@ -578,7 +621,9 @@ class Admin:
         Args:
             timeout_s: How long to wait for it.
         """
-        return await backups.create_restore_point(self._calls, timeout_s)
+        reply = await self._calls.ask(lambda stub: stub.CreateRestorePoint, pb.CreateRestorePointRequest(), timeout_s)
+        raise_error(reply)
+        return reply.restore_point
 
     async def verify_restore_point(
         self, key: str, url: str = "", *, on_progress: Callable[[int], None] = lambda _: None
@@ -626,21 +671,19 @@ class Admin:
             allow_insecure: It is needed if the source checked ACLs and this cluster does not. Every client can then
                 read the restored records.
         """
-        return await backups.restore(
-            self._calls,
-            pb.RestoreRequest(
-                url=url,
-                cluster_id=cluster_id,
-                at_ms=at_ms,
-                topic=topic,
-                new_name=new_name,
-                validate_only=validate_only,
-                topic_id=topic_id,
-                partial=partial,
-                keep_in_store=keep_in_store,
-                allow_insecure=allow_insecure,
-            ),
+        request = pb.RestoreRequest(
+            url=url,
+            cluster_id=cluster_id,
+            at_ms=at_ms,
+            topic=topic,
+            new_name=new_name,
+            validate_only=validate_only,
+            topic_id=topic_id,
+            partial=partial,
+            keep_in_store=keep_in_store,
+            allow_insecure=allow_insecure,
         )
+        return await self._calls.ask(lambda stub: stub.Restore, request, STORE_TIMEOUT_S)
 
     async def accept_remote_loss(self, loss: pb.RemoteLoss) -> None:
         """Give up records that the object store has lost, so that readers skip their offsets.
@@ -648,7 +691,7 @@ class Admin:
         Args:
             loss: One of the losses that `backup_status` lists.
         """
-        await backups.accept_remote_loss(self._calls, loss)
+        await self._calls.ask(lambda stub: stub.AcceptRemoteLoss, pb.AcceptRemoteLossRequest(loss=loss))
 
     # The data directory of a node: logs, stray logs and damage.
 
@@ -659,7 +702,10 @@ class Admin:
             node_id: The id of the node.
             topics: The topics; by default all.
         """
-        return await log_dirs.log_dir(self._calls, node_id, topics)
+        await self._calls.view.refresh([])
+        return await self._calls.ask(
+            lambda stub: stub.DescribeLogDirs, pb.DescribeLogDirsRequest(topics=topics), node_id=node_id
+        )
 
     async def read_stray_log(self, node_id: int, folder: str, offset: int) -> bytes:
         """Read record batches of a stray log.
@@ -672,7 +718,9 @@ class Admin:
         Returns:
             The encoded batches; empty at the end.
         """
-        return await log_dirs.read_stray_log(self._calls, node_id, folder, offset)
+        request = pb.ReadStrayLogRequest(folder=folder, offset=offset)
+        reply = await self._calls.ask_node(lambda stub: stub.ReadStrayLog, request, node_id)
+        return reply.batches
 
     async def delete_stray_log(self, node_id: int, folder: str) -> None:
         """Permanently delete a stray log of a node.
@@ -681,7 +729,7 @@ class Admin:
             node_id: The id of the node.
             folder: The stray log's folder, as `log_dir` lists it.
         """
-        await log_dirs.delete_stray_log(self._calls, node_id, folder)
+        await self._calls.ask_node(lambda stub: stub.DeleteStrayLog, pb.DeleteStrayLogRequest(folder=folder), node_id)
 
     async def start_scrub(self, node_id: int) -> pb.ScrubResponse:
         """Make a node read all its logs now, to find damage. A scrub that is running begins again.
@@ -689,7 +737,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        return await log_dirs.scrub(self._calls, node_id, start=True)
+        return await self._calls.ask_node(lambda stub: stub.Scrub, pb.ScrubRequest(start=True), node_id)
 
     async def scrub_progress(self, node_id: int) -> pb.ScrubResponse:
         """Describe the current or the last scrub of a node.
@@ -697,7 +745,7 @@ class Admin:
         Args:
             node_id: The id of the node.
         """
-        return await log_dirs.scrub(self._calls, node_id, start=False)
+        return await self._calls.ask_node(lambda stub: stub.Scrub, pb.ScrubRequest(start=False), node_id)
 
     async def accept_loss(self, topic: str, partition: int, first_offset: int, last_offset: int) -> None:
         """Give up damaged records of which no replica has an intact copy, so that consumers skip them.
@@ -710,4 +758,8 @@ class Admin:
             first_offset: The first damaged offset.
             last_offset: The last damaged offset, inclusive.
         """
-        await log_dirs.accept_loss(self._calls, topic, partition, first_offset, last_offset)
+        request = pb.AcceptLossRequest(
+            topic=topic, partition=partition, first_offset=first_offset, last_offset=last_offset
+        )
+        leader = await self._calls.leader(topic, partition)
+        await self._calls.ask(lambda stub: stub.AcceptLoss, request, REPAIR_TIMEOUT_S, leader)

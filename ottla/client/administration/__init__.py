@@ -1,1 +1,1 @@
-"""The requests of `ottla.Admin`, by subject. Its methods document the arguments. `calls.py` chooses the nodes."""
+"""The methods of `ottla.Admin` that do more than send their arguments, by subject. `calls.py` chooses the nodes."""

@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 
 from ottla.client.administration.calls import AdminCalls
 from ottla.client.errors import raise_error
-from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.passwords import salted_credential, scram_mechanism
 from ottla.v1 import admin_pb2 as pb
 
@@ -32,27 +31,6 @@ async def alter_client_quotas(
     )
     reply = await calls.ask(lambda stub: stub.AlterClientQuotas, pb.AlterClientQuotasRequest(changes=[change]))
     raise_error(reply.quotas[0])
-
-
-async def acls(calls: AdminCalls, matching: pb.Acl | None) -> list[pb.Acl]:
-    return list((await calls.ask(lambda stub: stub.DescribeAcls, pb.DescribeAclsRequest(filter=matching))).acls)
-
-
-async def create_acls(calls: AdminCalls, acls: Sequence[pb.Acl]) -> None:
-    await calls.ask(lambda stub: stub.CreateAcls, pb.CreateAclsRequest(acls=acls))
-
-
-async def delete_acls(calls: AdminCalls, filters: Sequence[pb.Acl]) -> list[pb.Acl]:
-    return list((await calls.ask(lambda stub: stub.DeleteAcls, pb.DeleteAclsRequest(filters=filters))).acls)
-
-
-async def explain_access(
-    calls: AdminCalls, principal: str, operation: str, kind: pb.AclResourceType.ValueType, name: str, host: str
-) -> pb.ExplainAccessResponse:
-    request = pb.ExplainAccessRequest(
-        principal=principal, host=host, operation=acl_operation(operation), resource_type=kind, resource_name=name
-    )
-    return await calls.ask(lambda stub: stub.ExplainAccess, request)
 
 
 async def users(calls: AdminCalls, names: Sequence[str]) -> list[pb.ScramUser]:

@@ -12,6 +12,10 @@ from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc
 
 TIMEOUT_S = 15.0
+QUORUM_TIMEOUT_S = 40.0
+STORE_TIMEOUT_S = 300.0
+REPAIR_TIMEOUT_S = 600.0
+"""A repair rewrites a whole segment."""
 
 Request = TypeVar("Request")
 Reply = TypeVar("Reply")

@@ -9,40 +9,6 @@ from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
 
 
-async def create_topic(
-    calls: AdminCalls,
-    name: str,
-    partitions: int,
-    replication_factor: int,
-    configs: Mapping[str, str] | None,
-    assignments: Sequence[Sequence[int]],
-    validate_only: bool,
-) -> pb.CreatedTopic:
-    topic = pb.NewTopic(
-        name=name,
-        partitions=partitions,
-        replication_factor=replication_factor,
-        configs=configs or {},
-        assignments=[
-            pb.ReplicaAssignment(partition=number, broker_ids=replicas) for number, replicas in enumerate(assignments)
-        ],
-    )
-    request = pb.CreateTopicsRequest(topics=[topic], validate_only=validate_only)
-    reply = await calls.ask(lambda stub: stub.CreateTopics, request)
-    raise_error(reply.topics[0])
-    return reply.topics[0]
-
-
-async def delete_topic(calls: AdminCalls, name: str) -> None:
-    reply = await calls.ask(lambda stub: stub.DeleteTopics, pb.DeleteTopicsRequest(names=[name]))
-    raise_error(reply.topics[0])
-
-
-async def create_partitions(calls: AdminCalls, topic: str, total_count: int, validate_only: bool) -> None:
-    request = pb.CreatePartitionsRequest(topic=topic, total_count=total_count, validate_only=validate_only)
-    await calls.ask(lambda stub: stub.CreatePartitions, request)
-
-
 async def topics(calls: AdminCalls, names: Sequence[str], catch_up: bool) -> list[pb.Topic]:
     reply = await calls.ask(lambda stub: stub.GetMetadata, pb.GetMetadataRequest(topics=names, catch_up=catch_up))
     for topic in reply.topics:
@@ -59,24 +25,6 @@ async def configs(calls: AdminCalls, resource: pb.ConfigResource) -> list[pb.Con
     reply = await calls.ask(lambda stub: stub.DescribeConfigs, request, node_id=node_id)
     raise_error(reply.resources[0])
     return list(reply.resources[0].entries)
-
-
-async def alter_configs(
-    calls: AdminCalls,
-    resource: pb.ConfigResource,
-    set_: Mapping[str, str] | None,
-    unset: Sequence[str],
-    validate_only: bool,
-) -> None:
-    change = pb.ConfigChange(resource=resource, set=set_ or {}, unset=unset)
-    request = pb.AlterConfigsRequest(changes=[change], validate_only=validate_only)
-    reply = await calls.ask(lambda stub: stub.AlterConfigs, request)
-    raise_error(reply.resources[0])
-
-
-async def config_resources(calls: AdminCalls, kind: pb.ResourceType.ValueType) -> list[str]:
-    reply = await calls.ask(lambda stub: stub.ListConfigResources, pb.ListConfigResourcesRequest(types=[kind]))
-    return [resource.name for resource in reply.resources]
 
 
 async def delete_records(calls: AdminCalls, topic: str, partition: int, before_offset: int) -> int:
@@ -110,11 +58,6 @@ async def reassign_many(
     )
     reply = await calls.ask(lambda stub: stub.AlterPartitionReassignments, request)
     return list(reply.partitions)
-
-
-async def reassignments(calls: AdminCalls) -> list[pb.OngoingReassignment]:
-    reply = await calls.ask(lambda stub: stub.ListPartitionReassignments, pb.ListPartitionReassignmentsRequest())
-    return list(reply.reassignments)
 
 
 async def offsets(
