@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from datetime import datetime
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, Self, TypeVar
 
 from ottla.app.call_limits import check_concurrency
@@ -274,9 +273,7 @@ class App(Router):
         self._program = InterruptedProgram(serving)
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Let running handlers finish, and commit. If an error has stopped the app, the program was cancelled, and this
         raises the error.
         """

@@ -1,7 +1,6 @@
 """The administration client: topics, settings, offsets, groups, transactions, ACLs, users, cluster and quorum."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from types import TracebackType
 from typing import Self
 
 from ottla.client.administration import access, backups, groups, topics, transactions
@@ -35,9 +34,7 @@ class Admin:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def close(self) -> None:

@@ -1,7 +1,5 @@
 """`ottla.DeadLetters`: a group's dead letters, from Python."""
 
-from types import TracebackType
-
 from ottla.app.sdk_logs import SdkLogs
 from ottla.client.admin import Admin
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -33,8 +31,6 @@ class DeadLetters:
         await self._logs.open()
         return OpenDeadLetters(self._logs, self._group)
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self._logs.close()
         await self._admin.close()

@@ -1,7 +1,6 @@
 """Injects a fault for the duration of a block: `with cluster.kill(1):` or `async with cluster.kill(1):`."""
 
 import warnings
-from types import TracebackType
 from typing import Generic, TypeVar
 
 from ottla.test_cluster.faults import Fault
@@ -40,9 +39,7 @@ class ActiveFault(Generic[F]):
         self._thread.run(self._begin())
         return self._fault
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._thread.run(self._end())
 
     async def __aenter__(self) -> F:
@@ -50,9 +47,7 @@ class ActiveFault(Generic[F]):
         await self._thread.run_beside(self._begin())
         return self._fault
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self._thread.run_beside(self._end())
 
     async def _begin(self) -> None:

@@ -1,7 +1,6 @@
 """`TestApp`, which tests an app without nodes and without waiting."""
 
 from collections.abc import Coroutine, Iterable
-from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from ottla.app.app import App
@@ -68,9 +67,7 @@ class TestApp(_OpenApp):
         self._cluster = self.run(self._apps.start(self._app))
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         """Stop the app. Raises the error that stopped it, if any."""
         self.run(self._apps.stop(self._app))
 
@@ -79,9 +76,7 @@ class TestApp(_OpenApp):
         cluster = await self._apps.thread.run_beside(self._apps.start(self._app))
         return AsyncTestApp(self._app, cluster)
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         """Stop the app. Raises the error that stopped it, if any."""
         await self._apps.thread.run_beside(self._apps.stop(self._app))
 

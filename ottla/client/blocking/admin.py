@@ -1,6 +1,5 @@
 """The blocking version of `ottla.Admin`."""
 
-from types import TracebackType
 from typing import Self
 
 from ottla.client.admin import Admin as AsyncAdmin
@@ -18,9 +17,7 @@ class Admin:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     close = blocking(AsyncAdmin.close)

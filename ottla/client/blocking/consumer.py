@@ -1,70 +1,28 @@
 """The blocking version of `ottla.Consumer`."""
 
-import random
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from ottla.client.blocking.background_loop import background, call_in_loop
-from ottla.client.blocking.method import blocking
+from ottla.client.blocking.method import blocking, settings_of
 from ottla.client.consumer import Consumer as AsyncConsumer
 from ottla.client.errors import ClientError
 from ottla.client.fetching.end_offsets import EndOffsets
-from ottla.client.fetching.partition_reader import PartitionRecords, Reset, Start
+from ottla.client.fetching.partition_reader import PartitionRecords, Start
 from ottla.client.group_session import GroupSession
-from ottla.client.offsets import IsolationLevel
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.client.security.client_config import BootstrapOrConfig
 
 
 class Consumer:
     """`ottla.Consumer` with blocking methods and the same settings."""
 
-    def __init__(
-        self,
-        bootstrap: BootstrapOrConfig = None,
-        *,
-        group_id: str | None = None,
-        group_instance_id: str | None = None,
-        client_id: str = "ottla",
-        group_remote_assignor: str | None = None,
-        enable_auto_commit: bool = True,
-        auto_commit_interval_ms: int = 5000,
-        session_timeout_ms: int = 45000,
-        heartbeat_interval_ms: int = 3000,
-        max_poll_interval_ms: int = 300000,
-        rebalance_timeout_ms: int | None = None,
-        metadata_max_age_ms: int = 30000,
-        auto_offset_reset: Reset = "earliest",
-        isolation_level: IsolationLevel = "read_committed",
-        max_buffer_bytes: int = 8 * 1024 * 1024,
-        max_block_s: float = 60,
-        resolve_claim_checks: bool = True,
-        rng: random.Random | None = None,
-    ) -> None:
+    @settings_of(AsyncConsumer)
+    def __init__(self, *args: Any, **settings: Any) -> None:
         async def start() -> AsyncConsumer:
-            return await AsyncConsumer(
-                bootstrap,
-                group_id=group_id,
-                group_instance_id=group_instance_id,
-                client_id=client_id,
-                group_remote_assignor=group_remote_assignor,
-                enable_auto_commit=enable_auto_commit,
-                auto_commit_interval_ms=auto_commit_interval_ms,
-                session_timeout_ms=session_timeout_ms,
-                heartbeat_interval_ms=heartbeat_interval_ms,
-                max_poll_interval_ms=max_poll_interval_ms,
-                rebalance_timeout_ms=rebalance_timeout_ms,
-                metadata_max_age_ms=metadata_max_age_ms,
-                auto_offset_reset=auto_offset_reset,
-                isolation_level=isolation_level,
-                max_buffer_bytes=max_buffer_bytes,
-                max_block_s=max_block_s,
-                resolve_claim_checks=resolve_claim_checks,
-                rng=rng,
-            ).start()
+            return await AsyncConsumer(*args, **settings).start()
 
         self._client = background.run_blocking(start())
         self._outer_error = sys.exception()

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Coroutine
 from functools import wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast
 
 from ottla.client.blocking.background_loop import background
 
@@ -19,3 +19,8 @@ def blocking(method: Callable[Concatenate[ClientT, P], Coroutine[Any, Any, T]]) 
         return background.run_blocking(method(self._client, *args, **kwargs))
 
     return call
+
+
+def settings_of(model: Callable[P, object]) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
+    """Give a constructor that passes its arguments on to an asyncio client the parameters and types of that client."""
+    return wraps(cast("Any", model).__init__, assigned=("__annotations__",))

@@ -1,26 +1,23 @@
 """The blocking version of `ottla.Producer`."""
 
-import random
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import Future
 from datetime import datetime
 from types import TracebackType
-from typing import Literal, Self
+from typing import Any, Self
 
 from ottla.client.batches import RecordMetadata
 from ottla.client.blocking.background_loop import background
 from ottla.client.blocking.handover import Handover
+from ottla.client.blocking.method import settings_of
 from ottla.client.blocking.transaction import Transaction
 from ottla.client.delayed.due import DeliveryTime
-from ottla.client.producer import CompressionName
 from ottla.client.producer import Producer as AsyncProducer
 from ottla.client.record_accumulator import OUTDATED
 from ottla.client.records import copied_parts
-from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
 from ottla.client.transactions.transaction import GroupConsumer, outside_transaction
 from ottla.common.durations import Duration
-from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Header
 
 
@@ -30,45 +27,14 @@ class Producer:
     Records of one thread are delivered in the order in which it sent them.
     """
 
-    def __init__(
-        self,
-        bootstrap: BootstrapOrConfig = None,
-        *,
-        acks: Literal["all", "leader", "none"] = "all",
-        idempotent: bool | None = None,
-        transactional_id: str | None = None,
-        transaction_timeout_ms: int = 60_000,
-        compression: CompressionName = "none",
-        linger_ms: float | None = None,
-        batch_size: int = 128 * 1024,
-        buffer_memory: int = 64 * 1024 * 1024,
-        max_block_s: float = 60,
-        delivery_timeout_s: float = 120,
-        request_timeout_s: float = 30,
-        partitioner: Callable[[bytes, int], int] = partition_for_key,
-        rng: random.Random | None = None,
-    ) -> None:
+    @settings_of(AsyncProducer)
+    def __init__(self, *args: Any, **settings: Any) -> None:
         async def start() -> AsyncProducer:
-            return await AsyncProducer(
-                bootstrap,
-                acks=acks,
-                idempotent=idempotent,
-                transactional_id=transactional_id,
-                transaction_timeout_ms=transaction_timeout_ms,
-                compression=compression,
-                linger_ms=linger_ms,
-                batch_size=batch_size,
-                buffer_memory=buffer_memory,
-                max_block_s=max_block_s,
-                delivery_timeout_s=delivery_timeout_s,
-                request_timeout_s=request_timeout_s,
-                partitioner=partitioner,
-                rng=rng,
-            ).start()
+            return await AsyncProducer(*args, **settings).start()
 
         self._producer = background.run_blocking(start())
         self._records = Handover(self._producer, background.loop)
-        self._is_transactional = transactional_id is not None
+        self._is_transactional = settings.get("transactional_id") is not None
 
     def __enter__(self) -> Self:
         return self

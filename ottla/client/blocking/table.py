@@ -1,7 +1,6 @@
 """The blocking version of `ottla.Table`."""
 
 from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
-from types import TracebackType
 from typing import Self
 
 from ottla.client.blocking.background_loop import background, call_in_loop
@@ -32,9 +31,7 @@ class Table(Mapping[bytes, bytes]):
     def __enter__(self) -> Self:
         return self.start()
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     stop = blocking(AsyncTable.stop)

@@ -22,7 +22,6 @@ import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import asynccontextmanager, suppress
-from types import TracebackType
 from typing import Self
 from weakref import WeakValueDictionary
 
@@ -124,9 +123,7 @@ class Table(Mapping[bytes, bytes]):
     async def __aenter__(self) -> Self:
         return await self.start()
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
     @property
