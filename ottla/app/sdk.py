@@ -15,7 +15,7 @@ from ottla.client.admin import Admin
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.consumer import Consumer
 from ottla.client.delayed.due import DeliveryTime
-from ottla.client.errors import BrokerError
+from ottla.client.errors import BrokerError, suppress_codes
 from ottla.client.record_limits import LIMIT_RAISED_TO
 from ottla.client.records import TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -92,11 +92,8 @@ class SdkCluster:
 
     async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> Consumer:
         """Create a consumer, after a check that the group does not belong to another program."""
-        try:
+        with suppress_codes(ErrorCode.GROUP_ID_NOT_FOUND):
             group_ownership.check(group, (await self._admin.describe_group(group)).members, topics)
-        except BrokerError as error:
-            if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
-                raise
         brokers = len((await self._admin.describe_cluster()).brokers)
         member = Consumer(
             self._bootstrap,

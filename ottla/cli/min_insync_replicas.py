@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 from ottla.cli import runner
 from ottla.cli.terminal import echo
+from ottla.client.errors import DENIALS, suppress_codes
 from ottla.common.wording import counted
 
 if TYPE_CHECKING:
@@ -30,15 +31,10 @@ def cap_note(topic: Any) -> str:
 
 def warn_of_cap(bootstrap: str, topic: str, *, was_changed: bool = True) -> None:
     """Print the `cap_note` of a topic to stderr, if it has one and the user may describe it."""
-    from ottla.client.errors import DENIALS, BrokerError
 
-    async def ask_note(admin: "Admin") -> str:
-        try:
-            return cap_note((await admin.topics([topic], catch_up=was_changed))[0])
-        except BrokerError as error:
-            if error.code not in DENIALS:
-                raise
-            return ""
+    async def warn(admin: "Admin") -> None:
+        with suppress_codes(*DENIALS):
+            if note := cap_note((await admin.topics([topic], catch_up=was_changed))[0]):
+                echo(note, err=True)
 
-    if note := runner.ask_admin(bootstrap, ask_note):
-        echo(note, err=True)
+    runner.ask_admin(bootstrap, warn)

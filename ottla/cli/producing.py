@@ -14,7 +14,7 @@ from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
 from ottla.client.bulk_sender import BulkSender, record_size
 from ottla.client.claim_checks.claim_check import has_claim_check
-from ottla.client.errors import DENIALS, BrokerError, ClientError
+from ottla.client.errors import DENIALS, ClientError, suppress_codes
 from ottla.client.json_records import JsonRecord
 from ottla.client.producer import Producer
 from ottla.common.clock import wall_ms
@@ -165,12 +165,9 @@ class LineProducer:
 
 async def _accepted_timestamps(admin: Admin, topic: str) -> range:
     """Return all timestamps if the topic replaces them, or its settings may not be described."""
-    try:
+    settings = {}
+    with suppress_codes(*DENIALS):
         settings = {entry.name: entry.value for entry in await admin.topic_configs(topic)}
-    except BrokerError as error:
-        if error.code not in DENIALS:
-            raise
-        settings = {}
     if settings.get("message.timestamp.type") != "CreateTime":
         return range(-(2**63), 2**63)
     before_ms, after_ms = (int(settings[f"message.timestamp.{side}.max.ms"]) for side in ("before", "after"))

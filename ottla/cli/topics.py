@@ -10,6 +10,7 @@ from ottla.cli.completion import Topic, topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, partition_storage, table, topic_sizes
+from ottla.client.errors import DENIALS, suppress_codes
 from ottla.common.disk_space import retention_command
 from ottla.common.wording import counted, human_size
 
@@ -268,19 +269,14 @@ def alter(
 
 def _confirm_growth(bootstrap: str, topic: str, partitions: int, new_policy: str) -> None:
     """End the command unless the user agrees, if the topic is or becomes compacted."""
-    from ottla.client.errors import DENIALS, BrokerError
 
-    async def policy_of(admin: "Admin") -> str:
-        try:
-            settings = {entry.name: entry.value for entry in await admin.topic_configs(topic)}
-        except BrokerError as error:
-            if error.code not in DENIALS:
-                raise
-            # Adding partitions needs no right to see the inherited settings.
-            settings = dict((await admin.topics([topic]))[0].configs)
-        return settings.get("cleanup.policy", "")
+    async def settings_of(admin: "Admin") -> dict[str, str]:
+        with suppress_codes(*DENIALS):
+            return {entry.name: entry.value for entry in await admin.topic_configs(topic)}
+        # Adding partitions needs no right to see the inherited settings.
+        return dict((await admin.topics([topic]))[0].configs)
 
-    if "compact" not in new_policy + runner.ask_admin(bootstrap, policy_of):
+    if "compact" not in new_policy + runner.ask_admin(bootstrap, settings_of).get("cleanup.policy", ""):
         return
     echo(
         f"{topic} is compacted. Producers will send many keys to another partition, while their old values stay where "

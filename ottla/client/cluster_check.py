@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
-from ottla.client.errors import BrokerError
+from ottla.client.errors import suppress_codes
 from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
 from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
@@ -113,7 +113,8 @@ class _CheckAttempt:
             warnings += await group_warnings(admin, responses)
             if TOPIC not in {topic.name for topic in topics}:
                 self.waits_for = f"the topic {TOPIC}"
-                await _create_topic(admin)
+                with suppress_codes(ErrorCode.TOPIC_ALREADY_EXISTS):
+                    await admin.create_topic(TOPIC, partitions=1, configs={"retention.ms": "3600000"})
         self.waits_for = f"a record that was written to {TOPIC}"
         round_trip_s = await _round_trip(self._bootstrap)
         return Finding([], len(cluster.brokers), partitions, round_trip_s, warnings)
@@ -175,11 +176,10 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     partitions = [
         (f"{topic.name}-{partition.partition}", partition) for topic in topics for partition in topic.partitions
     ]
-    down = {broker.node_id for broker in cluster.brokers if broker.fenced}
     leaderless: dict[str, list[str]] = {}
     for name, partition in partitions:
         if partition.leader_id < 0:
-            leaderless.setdefault(_remedy(partition, down), []).append(name)
+            leaderless.setdefault(_remedy(partition, gone), []).append(name)
     behind = [name for name, partition in partitions if len(partition.isr) < len(partition.replicas)]
     problems += [f"there is no leader for {_name_list(names)} ({remedy})" for remedy, names in leaderless.items()]
     if behind:
@@ -237,14 +237,6 @@ def _remedy(partition: pb.Partition, down: Container[int]) -> str:
 def _name_list(names: Sequence[str], count: int = 0) -> str:
     more = (count or len(names)) - MAX_NAMES_SHOWN
     return ", ".join(names[:MAX_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
-
-
-async def _create_topic(admin: Admin) -> None:
-    try:
-        await admin.create_topic(TOPIC, partitions=1, configs={"retention.ms": "3600000"})
-    except BrokerError as error:
-        if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-            raise
 
 
 async def _round_trip(bootstrap: str) -> float:

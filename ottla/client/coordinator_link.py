@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import Literal, NamedTuple, Protocol, TypeVar
+from typing import Literal, NamedTuple, TypeVar
 
 import grpc
 import grpc.aio
@@ -13,8 +13,8 @@ from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerE
 from ottla.common.backoff import Backoff
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
-from ottla.v1 import common_pb2, groups_pb2_grpc
 from ottla.v1 import groups_pb2 as pb
+from ottla.v1 import groups_pb2_grpc
 
 FIND_TIMEOUT_S = 2.0
 ATTEMPT_TIMEOUT_S = 2.0
@@ -25,11 +25,6 @@ PAUSE_MAX_S = 0.3
 
 MOVED = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 _RETRIED = (*MOVED, ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.UNSTABLE_OFFSET_COMMIT)
-
-
-class _CoordinatorResponse(Protocol):
-    @property
-    def error(self) -> common_pb2.Error: ...
 
 
 Reply = TypeVar("Reply")
@@ -204,9 +199,3 @@ class CoordinatorLink:
     def _forget(self, address: str) -> None:
         if self._address == address:
             self._address = None
-
-
-def refused(reply: _CoordinatorResponse) -> BrokerError | None:
-    """Return the error of a response, if it has one."""
-    error = reply.error
-    return BrokerError(error) if error.code or error.message else None

@@ -283,7 +283,25 @@ class _HasError(Protocol):
     def error(self) -> common_pb2.Error: ...
 
 
+def refused(response: _HasError) -> BrokerError | None:
+    """Return the error of a response, or of a part of one, if it has one."""
+    return BrokerError(response.error) if response.error.code or response.error.message else None
+
+
 def raise_error(response: _HasError) -> None:
     """Raise BrokerError if a response, or a part of one, has an error."""
     if response.error.code or response.error.message:
         raise BrokerError(response.error)
+
+
+class suppress_codes:  # noqa: N801 - like contextlib.suppress
+    """Continues after its block if a broker refuses a request with one of these codes."""
+
+    def __init__(self, *codes: ErrorCode) -> None:
+        self._codes = codes
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
+        return isinstance(error, BrokerError) and error.code in self._codes

@@ -6,8 +6,7 @@ from collections.abc import Sequence
 import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
-from ottla.client.coordinator_link import refused
-from ottla.client.errors import BrokerError, NoBrokerError
+from ottla.client.errors import BrokerError, NoBrokerError, refused
 from ottla.common.backoff import Backoff
 from ottla.v1 import admin_pb2
 from ottla.v1 import groups_pb2 as pb

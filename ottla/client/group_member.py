@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from uuid import UUID
 
-from ottla.client.coordinator_link import CoordinatorLink, refused
-from ottla.client.errors import DENIALS, BrokerError, ClientError
+from ottla.client.coordinator_link import CoordinatorLink
+from ottla.client.errors import DENIALS, BrokerError, ClientError, refused
 from ottla.client.membership_state import JOINING, MemberSettings, MembershipState
 from ottla.common.concurrency import wait_for_event
 from ottla.errors import ErrorCode

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from ottla.client.coordinator_link import ATTEMPT_TIMEOUT_S, CoordinatorLink, refused
-from ottla.client.errors import BrokerError
+from ottla.client.coordinator_link import ATTEMPT_TIMEOUT_S, CoordinatorLink
+from ottla.client.errors import BrokerError, refused
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb

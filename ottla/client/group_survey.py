@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from ottla.client.admin import Admin
 from ottla.client.consumer_protocol import decode_assignment, read_partitions
-from ottla.client.errors import BrokerError
+from ottla.client.errors import suppress_codes
 from ottla.client.group_description import (
     SHARE,
     GroupDescription,
@@ -184,11 +184,8 @@ async def bounds(
 async def _topics(admin: Admin, names: Collection[str]) -> list[admin_pb2.Topic]:
     topics = []
     for name in sorted(names):
-        try:
+        with suppress_codes(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
             topics += await admin.topics([name])
-        except BrokerError as error:
-            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                raise
     return topics
 
 

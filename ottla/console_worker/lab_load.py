@@ -8,7 +8,7 @@ from functools import partial
 
 from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
-from ottla.client.errors import BrokerError
+from ottla.client.errors import suppress_codes
 from ottla.client.maintenance.shared_hosts import hosts_of
 from ottla.client.producer import Producer
 from ottla.cluster.console.lab.load_messages import LOAD_TOPIC, LoadRequest, LoadSample
@@ -117,16 +117,13 @@ class LabLoads:
             nodes = len(self._bootstrap)
             brokers = (await admin.describe_cluster()).brokers
             hosts = hosts_of(brokers).count(broker.node_id for broker in brokers)
-            try:
+            with suppress_codes(ErrorCode.TOPIC_ALREADY_EXISTS):
                 await admin.create_topic(
                     LOAD_TOPIC,
                     partitions=PARTITIONS_PER_NODE * nodes,
                     replication_factor=min(nodes, hosts, 3),
                     configs=TOPIC_CONFIGS,
                 )
-            except BrokerError as error:
-                if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-                    raise
 
 
 class _PacedLoad:

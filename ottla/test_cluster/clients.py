@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from ottla.client.admin import Admin
 from ottla.client.channels import brokers
 from ottla.client.consumer import Consumer
-from ottla.client.errors import BrokerError
+from ottla.client.errors import BrokerError, raise_error, suppress_codes
 from ottla.client.group_description import GroupDescription
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.group_survey import bounds, survey
@@ -94,12 +94,9 @@ class Clients:
 
     async def group(self, group_id: str) -> GroupDescription | None:
         """Describe a group. Returns None when no group has that name."""
-        try:
+        with suppress_codes(ErrorCode.GROUP_ID_NOT_FOUND):
             return await survey(self.admin, group_id, time.time_ns() // 1_000_000)
-        except BrokerError as error:
-            if error.code == ErrorCode.GROUP_ID_NOT_FOUND:
-                return None
-            raise
+        return None
 
     async def diagnosis(self, named: Collection[str], prefix: str) -> dict[str, list[str]]:
         """Diagnose the named groups, and all groups that read a topic whose name begins with `prefix`."""
@@ -119,9 +116,8 @@ class Clients:
         order = [node, *(replica for replica in replicas if replica != node)]
         await self.admin.reassign(*partition, order)
         for elected in await self.admin.elect_leaders([partition]):
-            refusal = BrokerError(elected.error) if elected.HasField("error") else None
-            if refusal is not None and refusal.code != ErrorCode.ELECTION_NOT_NEEDED:
-                raise refusal
+            with suppress_codes(ErrorCode.ELECTION_NOT_NEEDED):
+                raise_error(elected)
 
     async def _started_producer(self) -> Producer:
         async with self._starting:

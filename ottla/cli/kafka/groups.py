@@ -10,6 +10,7 @@ import typer
 from ottla.cli.groups import CONSUMER_TYPES, STATES
 from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
 from ottla.cli.terminal import as_line, echo, write_data
+from ottla.client.errors import suppress_codes
 from ottla.common.commands import command_line
 
 SCENARIOS = ("to-earliest", "to-latest", "to-current")
@@ -81,18 +82,15 @@ async def _list(listeners: str, args: argparse.Namespace) -> int:
 
 async def _consumer_groups(admin: Any, named: Sequence[str]) -> list[str]:
     """Return the named groups, or all consumer groups. Raises ClientError for a share group."""
-    from ottla.client.errors import BrokerError, ClientError
+    from ottla.client.errors import ClientError
     from ottla.errors import ErrorCode
 
     for name in named:
-        try:
+        with suppress_codes(ErrorCode.GROUP_ID_NOT_FOUND):
             if (await admin.describe_group(name)).type not in CONSUMER_TYPES:
                 raise ClientError(
                     f"Group {name} is not a consumer group: see `{command_line('ottla groups describe {}', name)}`."
                 )
-        except BrokerError as error:
-            if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
-                raise
     return list(named) or [group.group_id for group in await admin.groups(types=CONSUMER_TYPES)]
 
 

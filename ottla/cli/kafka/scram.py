@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from ottla.cli.kafka.entities import USERS, Entities
 from ottla.cli.terminal import as_line, echo
-from ottla.client.errors import BrokerError
+from ottla.client.errors import suppress_codes
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, mechanism_name
 from ottla.errors import ErrorCode
 
@@ -20,12 +20,9 @@ async def describe(admin: "Admin", selection: Entities) -> None:
     """Print one line for each of the named users that has credentials, as Kafka does."""
     if selection.kinds != (USERS,) or selection.name == "":
         return
-    try:
+    users = []
+    with suppress_codes(ErrorCode.RESOURCE_NOT_FOUND):
         users = await admin.users([selection.name] if selection.name else [])
-    except BrokerError as error:
-        if error.code != ErrorCode.RESOURCE_NOT_FOUND:
-            raise
-        return
     for user in users:
         shown = ", ".join(
             f"{mechanism_name(credential.mechanism)}=iterations={credential.iterations}"

@@ -12,7 +12,7 @@ import typer
 
 from ottla.certificates.secret_files import keep_out_of_git, write_private
 from ottla.cli import exits, params, reports, runner
-from ottla.client.errors import BrokerError
+from ottla.client.errors import suppress_codes
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
 from ottla.client.security.user_login import toml_text
 from ottla.common.secret import Secret
@@ -81,14 +81,13 @@ def create(
     password = read_password(password_file, generate=generate)
     config = _client_config(name, password, bootstrap, save_config, mechanisms[0] if mechanism else "")
 
-    async def work(admin: "Admin") -> bool:
-        if await _exists(admin, name):
-            return False
+    async def work(admin: "Admin") -> None:
+        with suppress_codes(ErrorCode.RESOURCE_NOT_FOUND):
+            await admin.users([name])
+            exits.fail(f"user {name!r} already exists: use rotate to change its password")
         await admin.set_password(name, password, mechanisms=mechanisms, iterations=iterations)
-        return True
 
-    if not runner.ask_admin(bootstrap, work):
-        exits.fail(f"user {name!r} already exists: use rotate to change its password")
+    runner.ask_admin(bootstrap, work)
     _report(name, f"created user {name}", password if generate else None, config, json=json)
 
 
@@ -168,16 +167,6 @@ def _first_input() -> bytes:
     while b"\n" not in data and (more := stream.read1(PASSWORD_BYTES_MAX + 1 - len(data))):
         data += more
     return data
-
-
-async def _exists(admin: "Admin", name: str) -> bool:
-    try:
-        await admin.users([name])
-    except BrokerError as error:
-        if error.code != ErrorCode.RESOURCE_NOT_FOUND:
-            raise
-        return False
-    return True
 
 
 def _client_config(

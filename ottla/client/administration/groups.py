@@ -5,8 +5,8 @@ from collections.abc import Collection, Mapping, Sequence
 import grpc.aio
 
 from ottla.client.administration.calls import AdminCalls
-from ottla.client.coordinator_link import CoordinatorLink, refused
-from ottla.client.errors import BrokerError
+from ottla.client.coordinator_link import CoordinatorLink
+from ottla.client.errors import BrokerError, raise_error, refused
 from ottla.client.group_lookup import MAX_WAIT_S
 from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.randomness import new_random
@@ -86,8 +86,7 @@ async def remove_members(calls: AdminCalls, group_id: str, members: Sequence[gro
         lambda stub, timeout: stub.LeaveGroup(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
     )
     for member in reply.members:
-        if (refusal := refused(member)) is not None:
-            raise refusal
+        raise_error(member)
 
 
 def _link(calls: AdminCalls, group_id: str) -> CoordinatorLink:
