@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import params, reports, runner
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.common.wording import counted
 
 POLL_S = 0.5
@@ -41,7 +42,7 @@ def check(
     if safe_to_stop is not None:
         if nodes != 1:
             raise typer.BadParameter("it does not apply to --safe-to-stop: run a check for each", param_hint="--nodes")
-        obstacle = runner.ask(_stop_obstacle(bootstrap, safe_to_stop, wait_s))
+        obstacle = runner.ask_admin(bootstrap, lambda admin: _stop_obstacle(admin, safe_to_stop, wait_s))
         verdict = f"must not stop yet: {obstacle}" if obstacle else "can stop"
         reports.report(json, {"ok": not obstacle, "obstacle": obstacle}, f"node {safe_to_stop} {verdict}")
         raise typer.Exit(1 if obstacle else 0)
@@ -64,14 +65,11 @@ def check(
         raise typer.Exit(1)
 
 
-async def _stop_obstacle(bootstrap: str, node_id: int, wait_s: float) -> str:
-    from ottla.client.admin import Admin
-
+async def _stop_obstacle(admin: Admin, node_id: int, wait_s: float) -> str:
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + wait_s
-    async with Admin(bootstrap) as admin:
-        while True:
-            obstacle = await admin.stop_obstacle(node_id)
-            if not obstacle or loop.time() >= deadline_s:
-                return obstacle
-            await asyncio.sleep(POLL_S)
+    while True:
+        obstacle = await admin.stop_obstacle(node_id)
+        if not obstacle or loop.time() >= deadline_s:
+            return obstacle
+        await asyncio.sleep(POLL_S)

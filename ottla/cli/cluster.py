@@ -3,16 +3,15 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
 from ottla.cli import params, reports, runner
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.errors import OttlaError
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
+from ottla.v1 import admin_pb2
 
 ADVICE_S = 3.0
 """How long to wait for the data that recommendations need."""
@@ -34,7 +33,7 @@ Node = Annotated[int, typer.Argument(metavar="NODE")]
 def describe_cluster(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
     """Show the cluster id, the controller, the brokers grouped by host, and whose defaults the cluster has."""
 
-    async def work(admin: "Admin") -> Any:
+    async def work(admin: Admin) -> Any:
         cluster = await admin.describe_cluster()
         configs = await _cluster_configs(admin)
         return cluster, configs, await _advice(admin, cluster, configs)
@@ -117,10 +116,8 @@ def _print_cluster(cluster: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
         )
 
 
-async def _cluster_configs(admin: "Admin") -> dict[str, str]:
+async def _cluster_configs(admin: Admin) -> dict[str, str]:
     """Return the settings for all brokers, or none if the caller may not see them or they do not arrive in time."""
-    from ottla.v1 import admin_pb2
-
     all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
     try:
         async with asyncio.timeout(ADVICE_S):
@@ -129,7 +126,7 @@ async def _cluster_configs(admin: "Admin") -> dict[str, str]:
         return {}
 
 
-async def _advice(admin: "Admin", cluster: Any, configs: Mapping[str, str]) -> list[str]:
+async def _advice(admin: Admin, cluster: Any, configs: Mapping[str, str]) -> list[str]:
     """Return no recommendations if the cluster has other problems or does not respond in time."""
     from ottla.cli.advice import growth_advice, host_advice, level_advice, retention_advice
     from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings

@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from ottla.cli import params, reports, runner
+from ottla.v1 import admin_pb2
 
 Set = Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Set a value. Can be repeated.")]
 Unset = Annotated[
@@ -37,8 +38,6 @@ def broker_configs(
     Sources in order of precedence: broker (this one), cluster (all brokers), static (the node's file, environment and
     --set), default. Static values are only known to the broker itself: use --broker to see them.
     """
-    from ottla.v1 import admin_pb2
-
     resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER, name="" if broker is None else str(broker))
     whose = "all brokers" if broker is None else f"broker {broker}"
     show_or_change(resource, {"broker": broker}, whose, set_ or (), unset or (), bootstrap, json=json)
@@ -55,21 +54,12 @@ def show_or_change(
     json: bool,
 ) -> None:
     """Print all settings of a resource, or change some. facts, whose: the resource, for JSON and for text output."""
-    from ottla.client.admin import Admin
-
     changes = params.parse_assignments("--set", set_)
 
-    async def work() -> Any:
-        async with Admin(bootstrap) as admin:
-            if changes or unset:
-                await admin.alter_configs(resource, set_=changes, unset=unset)
-                return None
-            return await admin.configs(resource)
-
-    entries = runner.ask(work())
-    if entries is not None:
-        _print(entries, json=json)
+    if not changes and not unset:
+        _print(runner.ask_admin(bootstrap, lambda admin: admin.configs(resource)), json=json)
         return
+    runner.ask_admin(bootstrap, lambda admin: admin.alter_configs(resource, set_=changes, unset=unset))
     reports.report(
         json,
         {**facts, "set": changes, "unset": list(unset)},
@@ -80,8 +70,6 @@ def show_or_change(
 
 def _print(entries: Sequence[Any], *, json: bool) -> None:
     """Print settings with values and sources. entries: ottla.v1.ConfigEntry."""
-    from ottla.v1 import admin_pb2
-
     rows = [
         (entry.name, entry.value, admin_pb2.ConfigSource.Name(entry.source).removeprefix("CONFIG_SOURCE_").lower())
         for entry in entries

@@ -1,16 +1,15 @@
 """`ottla topics elect`: preferred and unclean leader elections."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import topic_names
 from ottla.cli.terminal import echo
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
+from ottla.client.admin import Admin
+from ottla.errors import ErrorCode
 
 
 def elect(
@@ -42,7 +41,7 @@ def elect(
     """
     named = [_parse(text) for text in partition or []]
 
-    rows = runner.run(runner.with_admin(bootstrap, lambda admin: _elect(admin, named, unclean=unclean, yes=yes)))
+    rows = runner.run_admin(bootstrap, lambda admin: _elect(admin, named, unclean=unclean, yes=yes))
     if json:
         reports.print_json(rows)
     elif not rows:
@@ -57,7 +56,7 @@ def elect(
 
 
 async def _elect(
-    admin: "Admin", named: Sequence[tuple[str, int | None]], *, unclean: bool, yes: bool
+    admin: Admin, named: Sequence[tuple[str, int | None]], *, unclean: bool, yes: bool
 ) -> list[dict[str, Any]]:
     topics = await admin.topics(sorted({topic for topic, _ in named}))
     whole = {topic for topic, number in named if number is None}
@@ -84,8 +83,6 @@ def _confirm(partitions: Sequence[tuple[str, int]]) -> None:
 
 
 def _row(election: Any) -> dict[str, Any]:
-    from ottla.errors import ErrorCode
-
     if election.error.code == ErrorCode.ELECTION_NOT_NEEDED:
         result = "not needed"
     else:

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 def guarded(work: Callable[[], T]) -> T:
-    """Run a command that needs no event loop, or has its own."""
+    """Run some work, and exit if it fails. The program does this for every command."""
     try:
         return work()
     except (BaseExceptionGroup, OttlaError, grpc.aio.AioRpcError, KeyboardInterrupt, typer.Abort, OSError) as error:

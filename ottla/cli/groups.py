@@ -1,8 +1,7 @@
 """`ottla groups`: shows consumer groups and share groups with their lag, and changes their offsets and settings."""
 
 import asyncio
-import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
 import typer
@@ -12,6 +11,10 @@ from ottla.cli.completion import Group, group_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.idle_groups import confirmed_groups
 from ottla.cli.terminal import as_line, echo
+from ottla.client.admin import Admin
+from ottla.client.errors import BrokerError, ClientError
+from ottla.common.clock import wall_ms
+from ottla.v1 import admin_pb2
 
 app = typer.Typer(no_args_is_help=True, help="Show consumer and share groups, and change their offsets.")
 
@@ -41,21 +44,18 @@ def list_(
 
     Example: ottla groups list --state empty
     """
-    from ottla.client.admin import Admin
-
     states, types = words_of("--state", state, STATES), words_of("--type", type_, TYPES)
 
     detailed = json or verbose or bool(state or type_)
 
-    async def work() -> list[Any]:
-        async with Admin(bootstrap) as admin:
-            groups = await admin.groups(states, types)
-            return [
-                (listed, await _retries(admin, listed.group_id) if detailed and listed.type in CONSUMER_TYPES else 0)
-                for listed in groups
-            ]
+    async def work(admin: Admin) -> list[Any]:
+        groups = await admin.groups(states, types)
+        return [
+            (listed, await _retries(admin, listed.group_id) if detailed and listed.type in CONSUMER_TYPES else 0)
+            for listed in groups
+        ]
 
-    listings = runner.ask(work())
+    listings = runner.ask_admin(bootstrap, work)
     if json:
         reports.print_json(
             [
@@ -88,7 +88,7 @@ def list_(
             echo(as_line(listed.group_id))
 
 
-async def _retries(admin: Any, group: str) -> int | None:
+async def _retries(admin: Admin, group: str) -> int | None:
     """Return how many jobs of a group wait for a retry, or None if that is unknown."""
     from ottla.client.group_survey import is_queue
 
@@ -126,7 +126,6 @@ def describe(
     Example: ottla groups describe billing
     """
     from ottla.cli.groups_output import as_json, print_group
-    from ottla.client.admin import Admin
     from ottla.client.group_diagnosis import diagnose
     from ottla.client.group_survey import survey
 
@@ -134,27 +133,24 @@ def describe(
     if sum((offsets, members, state)) > 1:
         raise typer.BadParameter("use only one of --offsets, --members and --state")
 
-    async def work() -> list[Any]:
-        async with Admin(bootstrap) as admin:
-            first = [await survey(admin, name, now_ms()) for name in await names(admin, group)]
-            lagging = [
-                facts
-                for facts in first
-                if facts.state == STABLE and any(each.is_waited_for for each in facts.partitions)
-            ]
-            if not lagging or sample_s <= 0:
-                return [(facts, diagnose(facts)) for facts in first]
-            await asyncio.sleep(sample_s)
-            diagnoses = []
-            for facts in first:
-                if facts not in lagging:
-                    diagnoses.append((facts, diagnose(facts)))
-                    continue
-                again = await survey(admin, facts.group_id, now_ms())
-                diagnoses.append((again, diagnose(again, facts)))
-            return diagnoses
+    async def work(admin: Admin) -> list[Any]:
+        first = [await survey(admin, name, wall_ms()) for name in await names(admin, group)]
+        lagging = [
+            facts for facts in first if facts.state == STABLE and any(each.is_waited_for for each in facts.partitions)
+        ]
+        if not lagging or sample_s <= 0:
+            return [(facts, diagnose(facts)) for facts in first]
+        await asyncio.sleep(sample_s)
+        diagnoses = []
+        for facts in first:
+            if facts not in lagging:
+                diagnoses.append((facts, diagnose(facts)))
+                continue
+            again = await survey(admin, facts.group_id, wall_ms())
+            diagnoses.append((again, diagnose(again, facts)))
+        return diagnoses
 
-    diagnoses = runner.ask(work())
+    diagnoses = runner.ask_admin(bootstrap, work)
     if json:
         reports.print_json([as_json(facts, why) for facts, why in diagnoses])
         return
@@ -187,9 +183,6 @@ def delete(
 
     Example: ottla groups delete --prefix test- --idle-for 30d
     """
-    from ottla.client.admin import Admin
-    from ottla.client.errors import BrokerError
-
     if prefix is None and idle_for is None:
         require_groups(group, all_groups)
     elif group:
@@ -199,22 +192,21 @@ def delete(
         return
     kept_topics: dict[str, dict[str, str]] = {}
 
-    async def work() -> list[tuple[str, str]]:
+    async def work(admin: Admin) -> list[tuple[str, str]]:
         results = []
-        async with Admin(bootstrap) as admin:
-            selected = await names(admin, group)
-            with waits.progress_bar("deleting", len(selected)) as progress:
-                for name in selected:
-                    try:
-                        kept_topics[name] = await admin.delete_group(name)
-                    except BrokerError as error:
-                        results.append((name, str(error)))
-                    else:
-                        results.append((name, ""))
-                    progress(1)
+        selected = await names(admin, group)
+        with waits.progress_bar("deleting", len(selected)) as progress:
+            for name in selected:
+                try:
+                    kept_topics[name] = await admin.delete_group(name)
+                except BrokerError as error:
+                    results.append((name, str(error)))
+                else:
+                    results.append((name, ""))
+                progress(1)
         return results
 
-    reports.report_each(runner.ask(work()), "deleted", json=json, kept_topics=kept_topics)
+    reports.report_each(runner.ask_admin(bootstrap, work), "deleted", json=json, kept_topics=kept_topics)
 
 
 @app.command(name="delete-offsets")
@@ -233,29 +225,16 @@ def delete_offsets(
 
     Example: ottla groups delete-offsets billing --topic orders:0,1
     """
-    from ottla.client.admin import Admin
-    from ottla.client.errors import ClientError
-
     selected = parse_topic_partitions(topic)
 
-    async def work() -> list[tuple[str, str]]:
-        async with Admin(bootstrap) as admin:
-            known = await admin.group_offsets(group)
-            partitions = [
-                partition
-                for partition in known
-                if partition.topic in selected
-                and (selected[partition.topic] is None or partition.partition in (selected[partition.topic] or ()))
-            ]
-            if not partitions:
-                raise ClientError(f"group {group} has no committed offsets in these partitions")
-            outcome = await admin.delete_group_offsets(group, partitions)
-            return [
-                (f"{topic_partition.topic}-{topic_partition.partition}", str(refusal or ""))
-                for topic_partition, refusal in outcome.items()
-            ]
+    async def work(admin: Admin) -> list[tuple[str, str]]:
+        partitions = await committed_partitions(admin, group, selected)
+        if not partitions:
+            raise ClientError(f"group {group} has no committed offsets in these partitions")
+        outcome = await admin.delete_group_offsets(group, partitions)
+        return [(f"{name}-{number}", str(refusal or "")) for (name, number), refusal in outcome.items()]
 
-    reports.report_each(runner.ask(work()), "deleted", json=json)
+    reports.report_each(runner.ask_admin(bootstrap, work), "deleted", json=json)
 
 
 @app.command()
@@ -270,8 +249,6 @@ def configs(
 
     Example: ottla groups configs workers --set share.auto.offset.reset=earliest
     """
-    from ottla.v1 import admin_pb2
-
     resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_GROUP, name=group)
     show_or_change(resource, {"group": group}, f"group {group}", set_ or (), unset or (), bootstrap, json=json)
 
@@ -282,9 +259,20 @@ def require_groups(group: Sequence[str] | None, all_groups: bool) -> None:
         raise typer.BadParameter("specify at least one group, or use --all-groups")
 
 
-async def names(admin: Any, group: Sequence[str] | None) -> list[str]:
+async def names(admin: Admin, group: Sequence[str] | None) -> list[str]:
     """Return the named groups, or all."""
     return list(group) if group else [listed.group_id for listed in await admin.groups()]
+
+
+async def committed_partitions(
+    admin: Admin, group: str, selected: Mapping[str, list[int] | None]
+) -> list[tuple[str, int]]:
+    """Return the partitions in which a group has offsets, among those of `parse_topic_partitions`."""
+    return [
+        (topic, number)
+        for topic, number in await admin.group_offsets(group)
+        if topic in selected and ((numbers := selected[topic]) is None or number in numbers)
+    ]
 
 
 def parse_topic_partitions(topic: Sequence[str]) -> dict[str, list[int] | None]:
@@ -304,8 +292,3 @@ def words_of(hint: str, text: str, known: Sequence[str]) -> list[str]:
         if word.lower() not in [known_word.lower() for known_word in known]:
             raise typer.BadParameter(f"{word!r} is not one of {', '.join(known)}", param_hint=hint)
     return words
-
-
-def now_ms() -> int:
-    """Return milliseconds since the epoch."""
-    return time.time_ns() // 1_000_000

@@ -2,10 +2,17 @@
 
 from typing import Annotated, Any
 
+import grpc
+import grpc.aio
 import typer
 
 from ottla.cli import params, runner
 from ottla.cli.terminal import echo
+from ottla.client.channels import BROKERS
+from ottla.client.cluster_view import MAYBE_TLS, addresses_and_config
+from ottla.client.errors import NoBrokerError, plain_reason
+from ottla.client.patience import CONNECT_S, settles
+from ottla.client.security.tls_diagnosis import grpc_tls_problem
 
 
 def health(
@@ -30,15 +37,7 @@ def health(
 
 
 async def _status(bootstrap: str) -> str:
-    import grpc
-    import grpc.aio
     from grpc_health.v1 import health_pb2, health_pb2_grpc
-
-    from ottla.client.channels import BROKERS
-    from ottla.client.cluster_view import MAYBE_TLS, addresses_and_config
-    from ottla.client.errors import NoBrokerError, plain_reason
-    from ottla.client.patience import CONNECT_S, settles
-    from ottla.client.security.tls_diagnosis import grpc_tls_problem
 
     silent = []
     addresses, config = addresses_and_config(bootstrap)

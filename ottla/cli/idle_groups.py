@@ -3,21 +3,18 @@
 import sys
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import typer
 
 from ottla.cli import exits, params, runner
 from ottla.cli.terminal import as_line, echo
 from ottla.common.wording import counted
-
-if TYPE_CHECKING:
-    from ottla.v1.groups_pb2 import ListedGroup
+from ottla.v1.groups_pb2 import ListedGroup
 
 DAY_MS = 86_400_000
 
 
-def selected_groups(groups: Iterable["ListedGroup"], prefix: str, idle_before_ms: int | None) -> list["ListedGroup"]:
+def selected_groups(groups: Iterable[ListedGroup], prefix: str, idle_before_ms: int | None) -> list[ListedGroup]:
     """Return the groups without members that match. A group of unknown age matches no age."""
     return [
         group

@@ -86,12 +86,11 @@ def up(
     json: params.Json = False,
 ) -> None:
     """Start all nodes that are not running, and wait until they are ready. Creates the cluster if there is none."""
-    from ottla.local.cluster import LocalCluster
     from ottla.local.security_files import SecurityFiles
 
     create_topics = topic_files.creator(topics) if topics else None
     if any(directory.glob("node*.toml")):
-        cluster = exits.guarded(lambda: LocalCluster(directory))
+        cluster = _cluster_in(directory)
         if nodes is not None or base_port is not None or set_:
             exits.fail(
                 f"there is already a cluster in {directory}, and --nodes, --base-port and --set apply only to new "
@@ -103,11 +102,11 @@ def up(
                 f"directory, or use another with --dir"
             )
         if cluster.is_secure:
-            exits.guarded(SecurityFiles(directory).hide_from_git)
+            SecurityFiles(directory).hide_from_git()
     else:
         cluster = _init_cluster(directory, nodes, base_port, set_, secure)
     with waits.waiting(f"starting {counted(len(cluster.nodes), 'node')}"):
-        runner.run(cluster.up(exits.guarded(cluster.start_stopped)))
+        runner.run(cluster.up(cluster.start_stopped()))
         url = runner.run(cluster.enable_backup()) if backup else ""
         facts, lines = create_topics(cluster) if create_topics else ({}, [])
     reports.report(
@@ -125,10 +124,8 @@ def up(
 @app.command()
 def start(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Start one node and wait until it is ready."""
-    from ottla.local.cluster import LocalCluster
-
-    cluster = exits.guarded(lambda: LocalCluster(directory))
-    pid = exits.guarded(lambda: cluster.start(node))
+    cluster = _cluster_in(directory)
+    pid = cluster.start(node)
     with waits.waiting(f"starting node {node}"):
         runner.run(cluster.wait_serving([node]))
     reports.report(json, _state(node, pid, "running"), f"node {node} is up (process {pid})")
@@ -137,46 +134,36 @@ def start(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False)
 @app.command()
 def kill(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Kill a node with SIGKILL, to simulate a crash."""
-    from ottla.local.cluster import LocalCluster
-
-    pid = exits.guarded(lambda: LocalCluster(directory).kill(node))
+    pid = _cluster_in(directory).kill(node)
     reports.report(json, _state(node, pid, "stopped"), f"node {node} killed (process {pid})")
 
 
 @app.command()
 def pause(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Pause a node with SIGSTOP: its connections stay open, but it does not respond."""
-    from ottla.local.cluster import LocalCluster
-
-    pid = exits.guarded(lambda: LocalCluster(directory).pause(node))
+    pid = _cluster_in(directory).pause(node)
     reports.report(json, _state(node, pid, "paused"), f"node {node} paused (process {pid})")
 
 
 @app.command()
 def resume(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Resume a paused node."""
-    from ottla.local.cluster import LocalCluster
-
-    pid = exits.guarded(lambda: LocalCluster(directory).resume(node))
+    pid = _cluster_in(directory).resume(node)
     reports.report(json, _state(node, pid, "running"), f"node {node} resumed (process {pid})")
 
 
 @app.command()
 def stop(node: NodeId, directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Stop a node gracefully with SIGTERM. It hands over leadership first, so clients barely notice."""
-    from ottla.local.cluster import LocalCluster
-
     with waits.waiting(f"stopping node {node}"):
-        pid = exits.guarded(lambda: LocalCluster(directory).stop(node))
+        pid = _cluster_in(directory).stop(node)
     reports.report(json, _state(node, pid, "stopped"), f"node {node} stopped (process {pid})")
 
 
 @app.command()
 def status(directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Show the state of every node, and whether it is a leader or follower in the metadata quorum."""
-    from ottla.local.cluster import LocalCluster
-
-    cluster = exits.guarded(lambda: LocalCluster(directory))
+    cluster = _cluster_in(directory)
     rows = runner.run(cluster.status())
     if json:
         reports.print_json([row._asdict() for row in rows])
@@ -190,12 +177,16 @@ def status(directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
 @app.command()
 def down(directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     """Stop all nodes. Their data is kept for the next `ottla local up`."""
-    from ottla.local.cluster import LocalCluster
-
     with waits.waiting("stopping"):
-        stopped = exits.guarded(lambda: LocalCluster(directory).down())
+        stopped = _cluster_in(directory).down()
     named = ", ".join(f"node {node}" for node in stopped)
     reports.report(json, {"stopped": stopped}, f"stopped {named}" if stopped else "no node was running")
+
+
+def _cluster_in(directory: Path) -> "LocalCluster":
+    from ottla.local.cluster import LocalCluster
+
+    return LocalCluster(directory)
 
 
 def _init_cluster(
@@ -204,14 +195,12 @@ def _init_cluster(
     from ottla.local.cluster import LocalCluster
 
     settings = params.parse_assignments("--set", set_ or [])
-    return exits.guarded(
-        lambda: LocalCluster.init(
-            directory,
-            nodes=3 if nodes is None else nodes,
-            base_port=19090 if base_port is None else base_port,
-            settings=settings,
-            secure=secure,
-        )
+    return LocalCluster.init(
+        directory,
+        nodes=3 if nodes is None else nodes,
+        base_port=19090 if base_port is None else base_port,
+        settings=settings,
+        secure=secure,
     )
 
 

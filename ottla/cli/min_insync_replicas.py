@@ -1,14 +1,12 @@
 """Says which `min.insync.replicas` is in force for a topic: the setting is capped at the number of replicas."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ottla.cli import runner
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.client.errors import DENIALS, suppress_codes
 from ottla.common.wording import counted
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
 
 KEY = "min.insync.replicas"
 
@@ -32,7 +30,7 @@ def cap_note(topic: Any) -> str:
 def warn_of_cap(bootstrap: str, topic: str, *, was_changed: bool = True) -> None:
     """Print the `cap_note` of a topic to stderr, if it has one and the user may describe it."""
 
-    async def warn(admin: "Admin") -> None:
+    async def warn(admin: Admin) -> None:
         with suppress_codes(*DENIALS):
             if note := cap_note((await admin.topics([topic], catch_up=was_changed))[0]):
                 echo(note, err=True)

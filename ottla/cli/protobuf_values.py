@@ -4,10 +4,11 @@ import base64
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
+import msgspec
 import typer
 
-from ottla.cli import exits
 from ottla.cli.terminal import echo
+from ottla.client.errors import ClientError
 
 if TYPE_CHECKING:
     from ottla.payloads.protobuf_json import MessageType
@@ -31,7 +32,7 @@ def chosen_values(proto: Path | None, name: str) -> "ProtobufValues | None":
         raise typer.BadParameter("give both --proto and --message, as in --proto shop.proto --message shop.Order")
     from ottla.payloads.protobuf_files import read_message_types
 
-    return ProtobufValues(exits.guarded(lambda: read_message_types(proto).find_message(name)))
+    return ProtobufValues(read_message_types(proto).find_message(name))
 
 
 class ProtobufValues:
@@ -64,8 +65,6 @@ class ProtobufValues:
 
     def searched_text(self, value: bytes) -> bytes:
         """Return the JSON of a value, or the value itself if it does not decode."""
-        import msgspec
-
         from ottla.payloads.errors import PayloadError
 
         try:
@@ -75,7 +74,6 @@ class ProtobufValues:
 
     def encode(self, text: bytes) -> bytes:
         """Return the Protobuf for some JSON. Raises ClientError."""
-        from ottla.client.errors import ClientError
         from ottla.payloads.errors import PayloadError
 
         try:

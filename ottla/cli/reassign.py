@@ -1,16 +1,16 @@
 """`ottla topics reassign` and `ottla topics reassignments`: move replicas between brokers, and show the progress."""
 
+import asyncio
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
 from ottla.cli import params, reports, runner, waits
 from ottla.cli.completion import topic_names
 from ottla.cli.terminal import echo
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
+from ottla.client.admin import Admin
+from ottla.client.maintenance.reassignment_plan import plan_moves
 
 POLL_S = 0.2
 Moves = dict[tuple[str, int], list[int]]
@@ -63,19 +63,15 @@ def reassign(
             "COUNT"
         )
 
-    async def work() -> list[dict[str, Any]]:
-        from ottla.client.admin import Admin
-        from ottla.client.maintenance.reassignment_plan import plan_moves
+    async def work(admin: Admin) -> list[dict[str, Any]]:
+        planned = moves is None
+        to_start = await plan_moves(admin, topic, move_off or [], replication_factor) if planned else moves
+        rows = await start_moves(admin, to_start or {})
+        if wait:
+            await wait_for_moves(admin, await _awaited(admin, rows, topic, planned=planned))
+        return rows
 
-        async with Admin(bootstrap) as admin:
-            planned = moves is None
-            to_start = await plan_moves(admin, topic, move_off or [], replication_factor) if planned else moves
-            rows = await start_moves(admin, to_start or {})
-            if wait:
-                await wait_for_moves(admin, await _awaited(admin, rows, topic, planned=planned))
-            return rows
-
-    rows = runner.run(work()) if wait else runner.ask(work())
+    rows = runner.run_admin(bootstrap, work) if wait else runner.ask_admin(bootstrap, work)
     _show(rows, cancel=cancel, waited=wait, json=json)
     if any(row["error"] for row in rows):
         raise typer.Exit(1)
@@ -90,7 +86,7 @@ def _explicit_move(topic: str, partition: int | None, replicas: str, *, cancel: 
     return {(topic, partition): _ids(replicas)}
 
 
-async def start_moves(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
+async def start_moves(admin: Admin, moves: Moves) -> list[dict[str, Any]]:
     """Start moves. Returns a row for each, with the reason if it was rejected."""
     responses = await admin.reassign_many(moves) if moves else []
     return [
@@ -105,7 +101,7 @@ async def start_moves(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
 
 
 async def _awaited(
-    admin: "Admin", rows: Sequence[Mapping[str, Any]], topic: str, *, planned: bool
+    admin: Admin, rows: Sequence[Mapping[str, Any]], topic: str, *, planned: bool
 ) -> set[tuple[str, int]]:
     """Return the moves to wait for, including earlier ones that the plan took into account."""
     waited_for = {(row["topic"], row["partition"]) for row in rows if not row["error"]}
@@ -158,7 +154,7 @@ def reassignments(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: 
         )
 
 
-async def ongoing_moves(admin: "Admin") -> list[dict[str, Any]]:
+async def ongoing_moves(admin: Admin) -> list[dict[str, Any]]:
     """Return the ongoing moves from the topics, which unlike the list of reassignments include the ISR."""
     return [
         {
@@ -175,10 +171,8 @@ async def ongoing_moves(admin: "Admin") -> list[dict[str, Any]]:
     ]
 
 
-async def wait_for_moves(admin: "Admin", waited_for: set[tuple[str, int]]) -> None:
+async def wait_for_moves(admin: Admin, waited_for: set[tuple[str, int]]) -> None:
     """Wait, with a progress bar, until these partitions no longer move."""
-    import asyncio
-
     with waits.progress_bar("moving", len(waited_for)) as progress:
         left = waited_for
         while left:

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 import typer
@@ -10,10 +10,10 @@ import typer
 from ottla.cli import params, reports, runner, waits
 from ottla.cli.reassign import Moves, ongoing_moves, start_moves, wait_for_moves
 from ottla.cli.terminal import echo
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
-    from ottla.client.maintenance.reassignment_plan import RebalancePlan
+from ottla.client.admin import Admin
+from ottla.client.maintenance.reassignment_plan import RebalancePlan, plan_rebalance
+from ottla.client.maintenance.shared_hosts import shared_host_warnings
+from ottla.client.maintenance.throttles import throttle, unthrottle
 
 
 class NodeLoad(msgspec.Struct, frozen=True):
@@ -76,9 +76,7 @@ def rebalance(
     Exit code 1 if a node is down, or if a move or an election was rejected.
     """
 
-    async def work(admin: "Admin") -> RebalanceReport:
-        from ottla.client.maintenance.reassignment_plan import plan_rebalance
-
+    async def work(admin: Admin) -> RebalanceReport:
         with waits.waiting("planning"):
             plan = await plan_rebalance(admin)
         report = _describe_plan(plan, dry_run=dry_run)
@@ -88,7 +86,7 @@ def rebalance(
             report.errors = await execute_rebalance(admin, plan.moves, throttle)
         return report
 
-    report = runner.run(runner.with_admin(bootstrap, work))
+    report = runner.run_admin(bootstrap, work)
     if json:
         reports.print_json(report)
     else:
@@ -99,10 +97,8 @@ def rebalance(
         raise typer.Exit(1)
 
 
-async def execute_rebalance(admin: "Admin", moves: Moves, rate: int | None) -> list[str]:
+async def execute_rebalance(admin: Admin, moves: Moves, rate: int | None) -> list[str]:
     """Complete these moves and the ongoing ones, and elect the preferred leaders. Returns the refusals."""
-    from ottla.client.maintenance.throttles import unthrottle
-
     if rate is not None:
         await _throttle(admin, moves, rate)
     errors = [row["error"] for row in await start_moves(admin, moves) if row["error"]]
@@ -113,9 +109,7 @@ async def execute_rebalance(admin: "Admin", moves: Moves, rate: int | None) -> l
     return errors + [election.error.message for election in await admin.elect_leaders() if election.error.message]
 
 
-async def _throttle(admin: "Admin", moves: Moves, rate: int) -> None:
-    from ottla.client.maintenance.throttles import throttle
-
+async def _throttle(admin: Admin, moves: Moves, rate: int) -> None:
     sources, targets = {}, {}
     for topic in await admin.topics():
         for partition in topic.partitions:
@@ -126,9 +120,7 @@ async def _throttle(admin: "Admin", moves: Moves, rate: int) -> None:
     await throttle(admin, sources, targets, rate)
 
 
-def _describe_plan(plan: "RebalancePlan", *, dry_run: bool) -> RebalanceReport:
-    from ottla.client.maintenance.shared_hosts import shared_host_warnings
-
+def _describe_plan(plan: RebalancePlan, *, dry_run: bool) -> RebalanceReport:
     after = [old._replace(replicas=plan.moves.get((old.topic, old.partition), old.replicas)) for old in plan.partitions]
     changes = [(old, new) for old, new in zip(plan.partitions, after, strict=True) if old != new]
     replicas_before = Counter(broker for partition in plan.partitions for broker in partition.replicas)

@@ -3,7 +3,7 @@
 import os
 import re
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
@@ -16,6 +16,8 @@ from ottla.cli.completion import Topic
 from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, time_ms
+from ottla.client.admin import Admin
+from ottla.client.offsets import OffsetSpec
 from ottla.common.wording import counted
 
 Tombstones = Annotated[
@@ -230,33 +232,24 @@ def offsets(
     json: params.Json = False,
 ) -> None:
     """Show the earliest and latest offset of each partition, and optionally the offset for a timestamp."""
-    from ottla.client.admin import Admin
-    from ottla.client.offsets import OffsetSpec
+    specs: dict[str, OffsetSpec | int] = {"earliest": OffsetSpec.EARLIEST, "latest": OffsetSpec.LATEST}
+    if timestamp:
+        specs["at_timestamp"] = time_ms(timestamp, "--timestamp")
 
-    when = time_ms(timestamp, "--timestamp") if timestamp else None
+    async def work(admin: Admin) -> list[dict[str, Any]]:
+        described = (await admin.topics([topic]))[0]
+        numbers = [partition.partition for partition in described.partitions]
+        answers = {}
+        for name, spec in specs.items():
+            answers[name] = await admin.offsets({(topic, number): spec for number in numbers})
+        return [
+            {"partition": number, **{name: rows[topic, number].offset for name, rows in answers.items()}}
+            for number in numbers
+        ]
 
-    async def work() -> list[dict[str, Any]]:
-        async with Admin(bootstrap) as admin:
-            described = (await admin.topics([topic]))[0]
-            numbers = [partition.partition for partition in described.partitions]
-            answers = {}
-            for name, spec in _specs(OffsetSpec, when):
-                answers[name] = await admin.offsets({(topic, number): spec for number in numbers})
-            return [
-                {"partition": number, **{name: rows[topic, number].offset for name, rows in answers.items()}}
-                for number in numbers
-            ]
-
-    rows = runner.ask(work())
+    rows = runner.ask_admin(bootstrap, work)
     if json:
         reports.print_json(rows)
         return
     columns = list(rows[0]) if rows else ["partition"]
     reports.print_table([name.upper() for name in columns], [[row[name] for name in columns] for row in rows])
-
-
-def _specs(spec: Any, when: int | None) -> Iterator[tuple[str, Any]]:
-    yield "earliest", spec.EARLIEST
-    yield "latest", spec.LATEST
-    if when is not None:
-        yield "at_timestamp", when

@@ -1,6 +1,5 @@
 """`ottla quorum recover`: continues with one voter when the majority is permanently lost."""
 
-import asyncio
 import os
 import socket
 import sys
@@ -10,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ottla.cli import exits, params, reports
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.common.platforms import require_node_support
 from ottla.common.wording import counted
@@ -44,7 +43,7 @@ def recover(
     Examples: ottla quorum recover --config node1.toml; docker compose run --rm node1 quorum recover
     """
     require_node_support()
-    exits.guarded(lambda: asyncio.run(_recover(config, set_ or [], look=look, yes=yes, json=json)))
+    runner.run(_recover(config, set_ or [], look=look, yes=yes, json=json))
 
 
 async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes: bool, json: bool) -> None:

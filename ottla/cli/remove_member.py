@@ -6,6 +6,7 @@ import typer
 
 from ottla.cli import params, reports, runner
 from ottla.cli.completion import Group
+from ottla.v1.groups_pb2 import LeavingMember
 
 
 def remove_member(
@@ -26,15 +27,8 @@ def remove_member(
     if not member and not instance:
         raise typer.BadParameter("name a member, or use --instance for a static one")
 
-    async def work() -> None:
-        from ottla.client.admin import Admin
-        from ottla.v1 import groups_pb2 as pb
-
-        leaving = [pb.LeavingMember(member_id=member_id) for member_id in member or ()]
-        leaving += [pb.LeavingMember(group_instance_id=instance_id) for instance_id in instance or ()]
-        async with Admin(bootstrap) as admin:
-            await admin.remove_members(group, leaving)
-
-    runner.ask(work())
+    leaving = [LeavingMember(member_id=member_id) for member_id in member or ()]
+    leaving += [LeavingMember(group_instance_id=instance_id) for instance_id in instance or ()]
+    runner.ask_admin(bootstrap, lambda admin: admin.remove_members(group, leaving))
     gone = [*(member or ()), *(instance or ())]
     reports.report(json, {"group": group, "removed": gone}, f"removed {', '.join(gone)} from {group}")

@@ -1,19 +1,16 @@
 """`ottla cluster scrub` and `ottla cluster accept-loss`: find damaged records, and give up those without a copy."""
 
 import re
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from ottla.cli import params, reports, runner, waits
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
+from ottla.client.repair import REPAIR_WAIT_S, DamageSurvey, find_damage, scrub_cluster
 from ottla.common.wording import counted
-
-if TYPE_CHECKING:
-    from ottla.client.repair import DamageSurvey
-    from ottla.v1.admin_pb2 import ScrubResponse
-
-BAR_STEPS = 1000
+from ottla.v1.admin_pb2 import ScrubResponse
 
 
 def scrub(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.Json = False) -> None:
@@ -23,7 +20,7 @@ def scrub(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.J
     log.scrub.max.bytes.per.second, which `ottla cluster configs` can change at runtime. The nodes continue if you
     interrupt this command.
     """
-    responses, survey = runner.run(_scrub(bootstrap))
+    responses, survey = runner.run_admin(bootstrap, _scrub)
     problems = survey.problems() + [
         f"node {node_id} could not read or compare {counted(response.skipped_logs, 'log')}: its log says why"
         for node_id, response in responses.items()
@@ -40,26 +37,14 @@ def scrub(bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP, json: params.J
         raise typer.Exit(1)
 
 
-async def _scrub(bootstrap: str) -> "tuple[dict[int, ScrubResponse], DamageSurvey]":
-    from ottla.client.admin import Admin
-    from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
-
-    async with Admin(bootstrap) as admin:
-        with waits.progress_bar("reading all logs", BAR_STEPS) as advance:
-            shown = 0
-
-            def show(read_bytes: int, total_bytes: int) -> None:
-                nonlocal shown
-                steps = BAR_STEPS * read_bytes // max(total_bytes, 1)
-                advance(steps - shown)
-                shown = steps
-
-            responses = await scrub_cluster(admin, show)
-        with waits.waiting("waiting for repairs"):
-            survey = await find_damage(admin, REPAIR_WAIT_S)
-        # A node that has come back meanwhile has not been scrubbed.
-        unread = {broker.node_id for broker in (await admin.describe_cluster()).brokers} - responses.keys()
-        return responses, survey._replace(silent=sorted(unread.union(survey.silent)))
+async def _scrub(admin: Admin) -> tuple[dict[int, ScrubResponse], DamageSurvey]:
+    with waits.share_bar("reading all logs") as show:
+        responses = await scrub_cluster(admin, show)
+    with waits.waiting("waiting for repairs"):
+        survey = await find_damage(admin, REPAIR_WAIT_S)
+    # A node that has come back meanwhile has not been scrubbed.
+    unread = {broker.node_id for broker in (await admin.describe_cluster()).brokers} - responses.keys()
+    return responses, survey._replace(silent=sorted(unread.union(survey.silent)))
 
 
 def accept_loss(
@@ -90,6 +75,6 @@ def accept_loss(
         raise typer.Exit(1)
 
     with waits.waiting("rewriting the segment"):
-        runner.run(runner.with_admin(bootstrap, lambda admin: admin.accept_loss(topic, partition, first, last)))
+        runner.run_admin(bootstrap, lambda admin: admin.accept_loss(topic, partition, first, last))
     facts = {"topic": topic, "partition": partition, "first_offset": first, "last_offset": last}
     reports.report(json, facts, f"gave up {named}: consumers skip them")

@@ -7,9 +7,13 @@ from typing import Annotated, Any, NamedTuple
 import typer
 
 from ottla.cli import exits, params, reports, runner
-from ottla.cli.groups import AllGroups, Groups, names, now_ms, parse_topic_partitions, require_groups
+from ottla.cli.groups import AllGroups, Groups, names, parse_topic_partitions, require_groups
 from ottla.cli.terminal import echo, write_data
 from ottla.cli.times import FORMATS, echo_time, time_ms
+from ottla.client.admin import Admin
+from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive
+from ottla.client.offset_reset import OffsetResetError, Scenario, duration_ms, exported, imported
+from ottla.common.clock import wall_ms
 from ottla.common.text_files import PLAN_BYTES_MAX, TextFileError, read_text
 from ottla.common.wording import counted, listed
 
@@ -70,8 +74,6 @@ def reset_offsets(
 
     Example: ottla groups reset-offsets billing --topic orders --to-datetime 2026-11-01T00:00:00 --execute
     """
-    from ottla.client.offset_reset import exported
-
     require_groups(group, all_groups)
     if dry_run and execute:
         raise typer.BadParameter("use only one of --dry-run and --execute")
@@ -99,19 +101,19 @@ def reset_offsets(
     )
     several = len({move.group_id for move in planned}) > 1
     _show(planned, exported(planned, with_group=several, for_spreadsheets=True), export, json)
-    if not execute and not export and not json and runner.ask(_has_handlers(bootstrap, planned)):
+    if execute or export or json:
+        return
+    if runner.ask_admin(bootstrap, lambda admin: _has_handlers(admin, planned)):
         echo(HANDLERS_NOTE, err=True)
-    if not execute and not dry_run and not export and not json:
+    if not dry_run:
         echo("no offset was changed: add --execute to apply the plan", err=True)
 
 
-async def _has_handlers(bootstrap: str, planned: list[Any]) -> bool:
+async def _has_handlers(admin: Admin, planned: list[Any]) -> bool:
     """Return whether a group has a retry log for one of the topics that are reset."""
-    from ottla.client.admin import Admin
     from ottla.retries.topic_names import retry_log
 
-    async with Admin(bootstrap) as admin:
-        topics = {topic.name for topic in await admin.topics()}
+    topics = {topic.name for topic in await admin.topics()}
     return any(retry_log(move.group_id, move.topic_partition.topic) in topics for move in planned)
 
 
@@ -133,8 +135,6 @@ class RequestedReset(NamedTuple):
     @classmethod
     def of(cls, **options: Any) -> "RequestedReset":
         """Create it from the command's options. Exits with usage help for invalid ones."""
-        from ottla.client.offset_reset import Scenario
-
         to_offset, shift_by, from_file = options["to_offset"], options["shift_by"], options["from_file"]
         to_time_ms, by_duration = options["to_time_ms"], options["by_duration"]
         given = {
@@ -173,19 +173,14 @@ def _read_plan(file: Path) -> str:
 
 
 def _time_ago_ms(by_duration: str) -> int:
-    from ottla.client.offset_reset import duration_ms
-
     try:
-        return now_ms() - duration_ms(by_duration) if by_duration else -1
+        return wall_ms() - duration_ms(by_duration) if by_duration else -1
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--by-duration") from None
 
 
 async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:
     """Return the plan, and carry it out if requested. Raises ClientError for groups with members."""
-    from ottla.client.admin import Admin
-    from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive
-
     async with Admin(bootstrap) as admin:
         chosen = await names(admin, request.groups)
         files = {} if request.file is None else _offsets_of(chosen, request.file, are_named=bool(request.groups))
@@ -205,8 +200,6 @@ async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:
 
 def _offsets_of(groups: list[str], text: str, *, are_named: bool) -> Mapping[str, Any]:
     """Return the offsets in a file by group. Raises ClientError if it has none for a group that the user expects."""
-    from ottla.client.offset_reset import OffsetResetError, imported
-
     offsets = imported(text, groups)
     missing = [group for group in groups if group not in offsets]
     others = sorted(offsets.keys() - set(groups))

@@ -42,6 +42,11 @@ async def with_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) ->
         return await work(admin)
 
 
+def run_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+    """Run a command with an admin client."""
+    return run(with_admin(bootstrap, work))
+
+
 def ask_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
     """Run a short request with an admin client."""
     return ask(with_admin(bootstrap, work))

@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.common.commands import command_line
 from ottla.common.wording import counted, human_size, named_nodes
 
@@ -105,14 +106,11 @@ def delete(
     ):
         raise typer.Exit(1)
 
-    async def work() -> None:
-        from ottla.client.admin import Admin
+    async def work(admin: Admin) -> None:
+        for copy in copies:
+            await admin.delete_stray_log(copy.node_id, copy.log.folder)
 
-        async with Admin(bootstrap) as admin:
-            for copy in copies:
-                await admin.delete_stray_log(copy.node_id, copy.log.folder)
-
-    runner.run(work())
+    runner.run_admin(bootstrap, work)
     reports.report(json, [_facts(copy) for copy in copies], f"deleted {counted(len(copies), 'stray log')} of {topic}")
 
 

@@ -3,7 +3,7 @@
 import sys
 from argparse import ArgumentTypeError
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -13,6 +13,10 @@ from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.kafka.options import property_file
 from ottla.cli.security.acl_options import acl_facts
 from ottla.cli.terminal import as_line, echo
+from ottla.client.admin import Admin
+from ottla.client.errors import AuthenticationError, NoBrokerError, TlsError
+from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
+from ottla.client.security.client_settings import security_properties
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
 
@@ -69,7 +73,7 @@ def apply(
     if create_only and (yes or dry_run):
         raise typer.BadParameter("it cannot be combined with --yes or --dry-run", param_hint="--create-only")
     wait_s = params.duration_s(wait)
-    content = exits.guarded(lambda: applying.read_file(file))
+    content = applying.read_file(file)
     content = content if replicas is None else content.with_max_replicas(replicas)
     select: Select = applying.creations if create_only else applying.everything
     _, plan = runner.run(_run(bootstrap, content, select, wait_s, validate_only=True))
@@ -94,11 +98,10 @@ def apply(
 async def _run(
     bootstrap: str, file: "TopicFile", select: "Select", wait_s: float, *, validate_only: bool
 ) -> tuple[Sequence["Difference"], "Plan"]:
-    from ottla.client.admin import Admin
     from ottla.topic_files.applying import Applier
 
     async with Admin(bootstrap) as admin:
-        with _progress("comparing" if validate_only else "applying") as on_progress:
+        with waits.share_bar("comparing" if validate_only else "applying") as on_progress:
             applier = Applier(admin, file, wait_s, on_progress)
             try:
                 plan = await (applier.check(select) if validate_only else applier.apply(select))
@@ -162,10 +165,10 @@ def creator(path: Path) -> Callable[["LocalCluster"], tuple[dict[str, Any], list
     """Check a file now. Returns a function that creates what a running cluster lacks, and returns JSON and lines."""
     from ottla.topic_files.applying import create_missing, read_file
 
-    file = exits.guarded(lambda: read_file(path))
+    file = read_file(path)
 
     def create(cluster: "LocalCluster") -> tuple[dict[str, Any], list[str]]:
-        access = exits.guarded(cluster.admin_access)
+        access = cluster.admin_access()
         applied, plan = runner.run(create_missing(access, file.with_max_replicas(len(cluster.nodes))))
         return {"topics": _outcome_facts(applied, plan)}, list(_creation_lines(path, applied, plan))
 
@@ -203,21 +206,6 @@ def _difference_facts(difference: "Difference") -> dict[str, Any]:
     if isinstance(subject, Acl):
         return {"acl": acl_facts(acl_message(subject)), **facts}
     return ({"topic": subject} if isinstance(subject, str) else {"quota": dict(subject)}) | facts
-
-
-@contextmanager
-def _progress(what: str) -> Iterator[Callable[[int, int], None]]:
-    """Show a progress bar for work in several phases, each of which reports how many of its steps are done."""
-    with waits.progress_bar(what, 100) as advance:
-        shown = 0
-
-        def on_progress(done: int, total: int) -> None:
-            nonlocal shown
-            percent = 100 * done // total
-            advance(percent - shown)
-            shown = percent
-
-        yield on_progress
 
 
 def export(
@@ -266,7 +254,7 @@ def export(
     if output is not None:
         _confirm_overwrite(output)
     cluster = runner.run(_read_cluster(bootstrap, bootstrap_server, properties))
-    file, notes = exits.guarded(lambda: exporting.export(cluster))
+    file, notes = exporting.export(cluster)
     if json:
         reports.print_json({**formatting.to_tables(file), "notes": notes})
         return
@@ -274,7 +262,7 @@ def export(
     if output is None:
         sys.stdout.write(text)
     else:
-        exits.guarded(lambda: output.write_text(text, encoding="utf-8", newline="\n"))
+        output.write_text(text, encoding="utf-8", newline="\n")
         echo(
             f"wrote {output}: {counted(len(file.topics), 'topic')}, {counted(len(file.acls), 'ACL')}, "
             f"{counted(len(file.quotas), 'quota')}"
@@ -292,16 +280,12 @@ def _confirm_overwrite(file: Path) -> None:
 
 
 async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[str, str] | None) -> "ClusterSnapshot":
-    from ottla.client.admin import Admin
-    from ottla.client.errors import AuthenticationError, NoBrokerError, TlsError
     from ottla.client.kafka.admin import KafkaAdmin
-    from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
-    from ottla.client.security.client_settings import security_properties
     from ottla.topic_files import kafka_snapshot, ottla_snapshot
 
     if properties is not None:
         COMMAND_CONFIG.set(ClientConfig(security_properties(properties)))
-    with _progress("reading") as on_progress:
+    with waits.share_bar("reading") as on_progress:
         if kafka_bootstrap:
             try:
                 with closing(KafkaAdmin(kafka_bootstrap)) as client:

@@ -7,7 +7,9 @@ import msgspec
 
 from ottla.cli import runner
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.common.wording import human_size, named_nodes
+from ottla.errors import OttlaError
 
 
 class TopicSize(msgspec.Struct):
@@ -24,23 +26,19 @@ class TopicSize(msgspec.Struct):
 
 def topic_sizes(bootstrap: str, *, exclude_internal: bool) -> list[TopicSize]:
     """Return the sizes of all topics by name, from the replicas of every node."""
-    from ottla.client.admin import Admin
 
-    async def work() -> list[TopicSize]:
-        async with Admin(bootstrap) as admin:
-            topics = [topic for topic in await admin.topics() if not (exclude_internal and topic.internal)]
-            logs, silent = await _logs(admin)
-            if silent:
-                echo(f"ottla: no response from {named_nodes(silent)}: some sizes are unknown", err=True)
-            return [_size(topic, logs.get(topic.name, []), silent) for topic in topics]
+    async def work(admin: Admin) -> list[TopicSize]:
+        topics = [topic for topic in await admin.topics() if not (exclude_internal and topic.internal)]
+        logs, silent = await _logs(admin)
+        if silent:
+            echo(f"ottla: no response from {named_nodes(silent)}: some sizes are unknown", err=True)
+        return [_size(topic, logs.get(topic.name, []), silent) for topic in topics]
 
-    return runner.ask(work())
+    return runner.ask_admin(bootstrap, work)
 
 
-async def _logs(admin: Any) -> tuple[dict[str, list[Any]], list[int]]:
+async def _logs(admin: Admin) -> tuple[dict[str, list[Any]], list[int]]:
     """Return the logs of all nodes by topic, and the nodes that do not respond."""
-    from ottla.errors import OttlaError
-
     logs: dict[str, list[Any]] = {}
     silent = []
     for broker in (await admin.describe_cluster()).brokers:
@@ -96,20 +94,16 @@ class PartitionStorage(msgspec.Struct):
 StorageByPartition = dict[tuple[str, int], PartitionStorage]
 
 
-async def partition_storage(bootstrap: str, topics: Sequence[Any]) -> StorageByPartition:
+async def partition_storage(admin: Admin, topics: Sequence[Any]) -> StorageByPartition:
     """Ask the leaders of these topics. The partitions of a leader that does not answer are left out."""
-    from ottla.client.admin import Admin
-    from ottla.errors import OttlaError
-
     storage = {}
-    async with Admin(bootstrap) as admin:
-        for node_id in sorted({partition.leader_id for topic in topics for partition in topic.partitions} - {-1}):
-            try:
-                logs = (await admin.log_dir(node_id, [topics[0].name] if len(topics) == 1 else [])).replicas
-            except OttlaError as error:
-                echo(f"ottla: the sizes on node {node_id} are unknown: {error}", err=True)
-                continue
-            for log in logs:
-                if log.leads:
-                    storage[log.topic, log.partition] = msgspec.convert(log, PartitionStorage, from_attributes=True)
+    for node_id in sorted({partition.leader_id for topic in topics for partition in topic.partitions} - {-1}):
+        try:
+            logs = (await admin.log_dir(node_id, [topics[0].name] if len(topics) == 1 else [])).replicas
+        except OttlaError as error:
+            echo(f"ottla: the sizes on node {node_id} are unknown: {error}", err=True)
+            continue
+        for log in logs:
+            if log.leads:
+                storage[log.topic, log.partition] = msgspec.convert(log, PartitionStorage, from_attributes=True)
     return storage

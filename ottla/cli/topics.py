@@ -1,7 +1,7 @@
 """`ottla topics`: creates, shows, changes and deletes topics."""
 
 import sys
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -10,12 +10,12 @@ from ottla.cli.completion import Topic, topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, partition_storage, table, topic_sizes
-from ottla.client.errors import DENIALS, suppress_codes
+from ottla.client.admin import Admin
+from ottla.client.errors import DENIALS, BrokerError, suppress_codes
 from ottla.common.disk_space import retention_command
 from ottla.common.wording import counted, human_size
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
+from ottla.errors import ErrorCode
+from ottla.v1 import admin_pb2
 
 KEYS_MOVE = (
     "Adding partitions maps many keys to a different partition. Existing records are not moved, so consumers may get "
@@ -56,10 +56,6 @@ def create(
 
     Example: ottla topics create orders --partitions 6 --replication-factor 3 --config min.insync.replicas=2
     """
-    from ottla.client.admin import Admin
-    from ottla.client.errors import BrokerError
-    from ottla.errors import ErrorCode
-
     configs = params.parse_assignments("--config", config or [])
     assignments = _assignments(replica_assignment)
     for hint, number in (("--partitions", partitions), ("--replication-factor", replication_factor)):
@@ -68,22 +64,21 @@ def create(
                 f"{number} is invalid: use at least 1, or -1 for the cluster's default", param_hint=hint
             )
 
-    async def work() -> Any:
-        async with Admin(bootstrap) as admin:
-            try:
-                return await admin.create_topic(
-                    topic,
-                    partitions=partitions,
-                    replication_factor=replication_factor,
-                    configs=configs,
-                    assignments=assignments,
-                )
-            except BrokerError as error:
-                if if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
-                    return None
-                raise
+    async def work(admin: Admin) -> Any:
+        try:
+            return await admin.create_topic(
+                topic,
+                partitions=partitions,
+                replication_factor=replication_factor,
+                configs=configs,
+                assignments=assignments,
+            )
+        except BrokerError as error:
+            if if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
+                return None
+            raise
 
-    created = runner.ask(work())
+    created = runner.ask_admin(bootstrap, work)
     if json:
         reports.print_json({"topic": topic, "created": created is not None} | (_created(created) if created else {}))
     elif created is None:
@@ -182,7 +177,7 @@ def describe(
     if filtered:
         shown = [(described, partitions) for described, partitions in shown if partitions]
     uploaded = [described for described, _ in shown if described.uses_object_store]
-    storage = runner.ask(partition_storage(bootstrap, uploaded)) if uploaded else {}
+    storage = runner.ask_admin(bootstrap, lambda admin: partition_storage(admin, uploaded)) if uploaded else {}
     if json:
         reports.print_json([_as_json(described, partitions, storage) for described, partitions in shown])
     else:
@@ -242,22 +237,19 @@ def alter(
 
     Example: ottla topics alter orders --partitions 12 --config retention.ms=3600000 --delete-config segment.bytes
     """
-    from ottla.client.admin import Admin
-
     configs = params.parse_assignments("--config", config or [])
     if partitions is None and not configs and not delete_config:
         raise typer.BadParameter("nothing to do: use --partitions, --config or --delete-config")
     if partitions is not None and not yes and sys.stdin.isatty():
         _confirm_growth(bootstrap, topic, partitions, configs.get("cleanup.policy", ""))
 
-    async def work() -> None:
-        async with Admin(bootstrap) as admin:
-            if configs or delete_config:
-                await admin.alter_topic_configs(topic, set_=configs, unset=delete_config or [])
-            if partitions is not None:
-                await admin.create_partitions(topic, partitions)
+    async def work(admin: Admin) -> None:
+        if configs or delete_config:
+            await admin.alter_topic_configs(topic, set_=configs, unset=delete_config or [])
+        if partitions is not None:
+            await admin.create_partitions(topic, partitions)
 
-    runner.ask(work())
+    runner.ask_admin(bootstrap, work)
     reports.report(
         json,
         {"topic": topic, "partitions": partitions, "set": configs, "unset": delete_config or []},
@@ -270,7 +262,7 @@ def alter(
 def _confirm_growth(bootstrap: str, topic: str, partitions: int, new_policy: str) -> None:
     """End the command unless the user agrees, if the topic is or becomes compacted."""
 
-    async def settings_of(admin: "Admin") -> dict[str, str]:
+    async def settings_of(admin: Admin) -> dict[str, str]:
         with suppress_codes(*DENIALS):
             return {entry.name: entry.value for entry in await admin.topic_configs(topic)}
         # Adding partitions needs no right to see the inherited settings.
@@ -299,8 +291,6 @@ def configs(
 
     Example: ottla topics configs orders --set retention.ms=3600000 --unset segment.bytes
     """
-    from ottla.v1 import admin_pb2
-
     resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=topic)
     show_or_change(resource, {"topic": topic}, topic, set_ or (), unset or (), bootstrap, json=json)
     if not (set_ or unset) or min_insync_replicas.KEY in params.parse_assignments("--set", set_ or ()):
@@ -315,27 +305,23 @@ def delete(
     json: params.Json = False,
 ) -> None:
     """Permanently delete topics and all their records."""
-    from ottla.client.admin import Admin
-    from ottla.client.errors import BrokerError
-    from ottla.errors import ErrorCode
 
-    async def work() -> list[dict[str, Any]]:
+    async def work(admin: Admin) -> list[dict[str, Any]]:
         outcome = []
-        async with Admin(bootstrap) as admin:
-            for name in topic:
-                why = ""
-                try:
-                    await admin.delete_topic(name)
-                    deleted = True
-                except BrokerError as error:
-                    deleted = False
-                    if not if_exists or error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                        why = str(error)
-                failure = {"error": why} if why else {}
-                outcome.append({"topic": name, "deleted": deleted, **failure})
+        for name in topic:
+            why = ""
+            try:
+                await admin.delete_topic(name)
+                deleted = True
+            except BrokerError as error:
+                deleted = False
+                if not if_exists or error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                    why = str(error)
+            failure = {"error": why} if why else {}
+            outcome.append({"topic": name, "deleted": deleted, **failure})
         return outcome
 
-    facts = runner.ask(work())
+    facts = runner.ask_admin(bootstrap, work)
     reports.report(
         json,
         facts[0] if len(facts) == 1 else facts,

@@ -1,16 +1,13 @@
 """`ottla transactions`: lists, describes and aborts transactions."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
 from ottla.cli import params, reports, runner
 from ottla.cli.terminal import as_line, echo
-
-if TYPE_CHECKING:
-    from ottla.v1.admin_pb2 import DescribedTransaction
-
+from ottla.v1.admin_pb2 import DescribedTransaction
 
 app = typer.Typer(no_args_is_help=True, help="List, describe and abort transactions, and find hanging ones.")
 

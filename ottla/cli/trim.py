@@ -8,6 +8,8 @@ import typer
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import Topic
 from ottla.cli.times import FORMATS, echo_time, time_ms
+from ottla.client.admin import Admin
+from ottla.client.maintenance.trimming import trim_topic
 from ottla.common.clock import real_time
 
 
@@ -45,15 +47,11 @@ def trim(
         if not typer.confirm(f"Permanently delete {records} in {place}?", err=True):
             exits.fail("nothing was deleted")
 
-    async def work() -> list[tuple[int, int]]:
-        from ottla.client.admin import Admin
-        from ottla.client.maintenance.trimming import trim_topic
-
+    async def work(admin: Admin) -> list[tuple[int, int]]:
         before_offset = int(offset) if offset.isdigit() else -1
-        async with Admin(bootstrap) as admin:
-            return await trim_topic(admin, topic, partition or [], before_offset=before_offset, before_ms=before_ms)
+        return await trim_topic(admin, topic, partition or [], before_offset=before_offset, before_ms=before_ms)
 
-    starts = runner.ask(work())
+    starts = runner.ask_admin(bootstrap, work)
     reports.report(
         json,
         [{"topic": topic, "partition": number, "log_start_offset": start} for number, start in starts],

@@ -1,16 +1,14 @@
 """`ottla cluster unregister`: removes a dead node from the cluster."""
 
 import asyncio
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from ottla.cli import params, reports, runner
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.common.wording import counted
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
 
 DEATH_S = 5.0
 """How long to wait until a node that has just died counts as dead. Its session lasts two seconds by default."""
@@ -28,7 +26,7 @@ def unregister(
     records.
     """
 
-    async def work(admin: "Admin") -> int:
+    async def work(admin: Admin) -> int:
         await _wait_until_fenced(admin, node)
         await admin.unregister_broker(node)
         return sum(node in partition.replicas for topic in await admin.topics() for partition in topic.partitions)
@@ -43,7 +41,7 @@ def unregister(
         )
 
 
-async def _wait_until_fenced(admin: "Admin", node: int) -> None:
+async def _wait_until_fenced(admin: Admin, node: int) -> None:
     """Wait until a node that has just stopped is detected as dead."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + DEATH_S

@@ -19,6 +19,21 @@ def progress_bar(what: str, total: float | None) -> Iterator[Callable[[float], N
 
 
 @contextmanager
+def share_bar(what: str) -> Iterator[Callable[[int, int], None]]:
+    """Show a progress bar for work whose total changes. Yields a function that takes what is done, and the total."""
+    with progress_bar(what, 1) as advance:
+        shown = 0.0
+
+        def show(done: int, total: int) -> None:
+            nonlocal shown
+            share = done / max(total, 1)
+            advance(share - shown)
+            shown = share
+
+        yield show
+
+
+@contextmanager
 def waiting(what: str) -> Iterator[None]:
     """Show a spinner on standard error, if it is a terminal."""
     from ottla.cli.rich_console import Console

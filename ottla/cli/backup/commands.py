@@ -1,7 +1,7 @@
 """`ottla backup`: shows, creates and verifies restore points."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -9,13 +9,10 @@ from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.backup import output
 from ottla.cli.terminal import as_line, echo
 from ottla.cli.times import time_ms
+from ottla.client.admin import Admin
 from ottla.common.clock import real_time
 from ottla.common.wording import counted, human_size
 from ottla.v1 import admin_pb2 as pb
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
-
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -58,7 +55,7 @@ def show_status(
     """
     status = runner.ask_admin(bootstrap, lambda admin: admin.backup_status())
     if wait:
-        status = runner.run(runner.with_admin(bootstrap, lambda admin: output.follow_restore(admin, json=json)))
+        status = runner.run_admin(bootstrap, lambda admin: output.follow_restore(admin, json=json))
     reports.report(json, output.status_json(status), *_status_lines(status))
     problems = list(status.problems)
     if status.stale:
@@ -143,7 +140,7 @@ def create(
     """Write a restore point now, for example before a risky change. Exit code 1 if it is partial or damaged."""
     timeout_s = params.duration_s(timeout)
     with waits.waiting("uploading"):
-        point = runner.run(runner.with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
+        point = runner.run_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s))
     reports.report(json, output.point_json(point), f"created {output.point_text(point)}")
     if point.incomplete_partitions or point.damaged:
         _fail_for(["`ottla backup status` shows what is missing"])
@@ -174,11 +171,11 @@ def accept_loss(
     if losses and not yes and not typer.confirm("Give up these records for good?", err=True):
         raise typer.Exit(1)
 
-    async def work(admin: "Admin") -> None:
+    async def work(admin: Admin) -> None:
         for loss in losses:
             await admin.accept_remote_loss(loss)
 
-    runner.run(runner.with_admin(bootstrap, work))
+    runner.run_admin(bootstrap, work)
     accepted = f"accepted {counted(len(losses), 'loss', 'losses')}"
     reports.report(
         json, [output.loss_json(loss) for loss in losses], accepted if losses else "there is no loss to accept"
@@ -200,7 +197,7 @@ def verify(
     Exit code 1 if an object is missing or damaged.
     """
 
-    async def work(admin: "Admin") -> tuple[pb.RestorePoint, list[str]]:
+    async def work(admin: Admin) -> tuple[pb.RestorePoint, list[str]]:
         source_id = cluster_id or ("" if url else (await admin.describe_cluster()).cluster_id)
         points = (await admin.restore_points(url, cluster_id=source_id, at_ms=at_ms)).restore_points
         if not points:
@@ -210,7 +207,7 @@ def verify(
         with waits.progress_bar("verifying", points[-1].size_bytes) as advance:
             return points[-1], await admin.verify_restore_point(points[-1].key, url, on_progress=advance)
 
-    point, problems = runner.run(runner.with_admin(bootstrap, work))
+    point, problems = runner.run_admin(bootstrap, work)
     # What was just read counts more than what was known: objects may have come back.
     point.ClearField("damaged")
     facts = {"restore_point": output.point_json(point) | {"damaged": bool(problems)}, "problems": problems}

@@ -4,16 +4,14 @@ import asyncio
 import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ottla.cli import reports, waits
 from ottla.cli.terminal import as_line, echo
+from ottla.client.admin import Admin
 from ottla.client.errors import NoBrokerError
 from ottla.common.wording import counted, human_size
 from ottla.v1 import admin_pb2 as pb
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
 
 POLL_S = 0.5
 REMINDER_S = 30.0
@@ -77,7 +75,7 @@ def dependence_text(status: pb.DescribeBackupResponse) -> str:
     return f"The cluster still needs {source}: {human_size(status.source_bytes)} are left to copy.{remedy}"
 
 
-async def follow_restore(admin: "Admin", *, json: bool) -> pb.DescribeBackupResponse:
+async def follow_restore(admin: Admin, *, json: bool) -> pb.DescribeBackupResponse:
     """Wait until all partitions serve, and then until the cluster's own store, if any, has a complete backup."""
     watch = _RestoreWatch(admin)
     status = await watch.next_status(0)
@@ -96,7 +94,7 @@ async def follow_restore(admin: "Admin", *, json: bool) -> pb.DescribeBackupResp
 class _RestoreWatch:
     """Polls the state, and prints the nodes' problems. These name ever new objects, so it limits them by time."""
 
-    def __init__(self, admin: "Admin") -> None:
+    def __init__(self, admin: Admin) -> None:
         self._admin = admin
         self._quiet_until_s = 0.0
 

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -11,12 +11,10 @@ from ottla.cli.backup import output
 from ottla.cli.backup.commands import At, ClusterId, Source
 from ottla.cli.terminal import as_line, echo
 from ottla.cli.times import echo_time
+from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError
 from ottla.errors import ErrorCode
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
-    from ottla.v1.admin_pb2 import RestorePoint
+from ottla.v1.admin_pb2 import RestorePoint
 
 PROGRESS_HINT = "`ottla backup status --wait` shows its progress"
 Partial = Annotated[
@@ -76,7 +74,7 @@ def restore(
     if topic and not topic_id and at_ms is None and not json and sys.stdin.isatty():
         topic_id = _ask_for_topic(bootstrap, url, cluster_id, topic)
 
-    async def work(admin: "Admin") -> None:
+    async def work(admin: Admin) -> None:
         try:
             with waits.waiting("reading the restore point"):
                 reply = await admin.restore(
@@ -113,18 +111,18 @@ def restore(
         lines = [] if is_own_backup else [output.dependence_text(status)]
         reports.report(json, facts | {"status": output.status_json(status)}, *lines)
 
-    runner.run(runner.with_admin(bootstrap, work))
+    runner.run_admin(bootstrap, work)
 
 
 def _ask_for_topic(bootstrap: str, url: str, cluster_id: str, topic: str) -> str:
     """Return the id of the topic to restore, or "" if there is no choice."""
 
-    async def work(admin: "Admin") -> "Sequence[RestorePoint]":
+    async def work(admin: Admin) -> Sequence[RestorePoint]:
         source_id = cluster_id or ("" if url else (await admin.describe_cluster()).cluster_id)
         return (await admin.restore_points(url, cluster_id=source_id, topic=topic)).restore_points
 
     with waits.waiting("reading the restore points"):
-        points = runner.run(runner.with_admin(bootstrap, work))
+        points = runner.run_admin(bootstrap, work)
     if len(points) < 2 or len({point.cluster_id for point in points}) > 1:
         return ""
     echo(f"Several topics had the name {topic}, the earliest first:")

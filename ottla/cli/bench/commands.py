@@ -9,8 +9,9 @@ from typing import Annotated, Any
 
 import typer
 
-from ottla.cli import exits, params, reports, runner, waits
+from ottla.cli import params, reports, runner, waits
 from ottla.cli.records import Codec
+from ottla.client.admin import Admin
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.common.platforms import require_node_support
 
@@ -139,7 +140,7 @@ def failover(
     from ottla.cli.bench.failover import failover
     from ottla.local.cluster import LocalCluster
 
-    cluster = exits.guarded(lambda: LocalCluster(directory))
+    cluster = LocalCluster(directory)
 
     async def work(name: str, progress: Callable[[int], None]) -> Mapping[str, Any]:
         figures = await failover(cluster, name, how=how.value, rounds=rounds, rate=rate, progress=progress)
@@ -160,7 +161,6 @@ def _measure(
     json: bool,
 ) -> Mapping[str, Any]:
     """Create a topic if none is given, measure, print the results, and clean up."""
-    from ottla.client.admin import Admin
 
     async def measure() -> Mapping[str, Any]:
         name = topic or f"bench-{time.time_ns() // 1_000_000}"
@@ -182,7 +182,7 @@ def _measure(
     else:
         import uvloop
 
-        facts = exits.guarded(lambda: uvloop.run(measure()))
+        facts = uvloop.run(measure())
     if json:
         reports.print_json(dict(facts))
     else:

@@ -45,7 +45,7 @@ class ConsoleApiClient:
         if urls:
             return cls([url.strip().rstrip("/") for url in urls.split(",")], config)
         scheme = "https" if config is not None and config.credentials().tls is not None else "http"
-        return cls([f"{scheme}://{address}" for address in runner.ask(_http_addresses(bootstrap))], config)
+        return cls([f"{scheme}://{address}" for address in runner.ask_admin(bootstrap, _http_addresses)], config)
 
     @property
     def url(self) -> str:
@@ -101,9 +101,8 @@ def _reason(status: int, body: bytes) -> str:
     return f"{reason}; check console.enable and the node's release" if status == http.HTTPStatus.NOT_FOUND else reason
 
 
-async def _http_addresses(bootstrap: str) -> list[str]:
-    async with Admin(bootstrap) as admin:
-        brokers = (await admin.describe_cluster()).brokers
+async def _http_addresses(admin: Admin) -> list[str]:
+    brokers = (await admin.describe_cluster()).brokers
     addresses = [
         broker.http_address for broker in sorted(brokers, key=lambda broker: broker.fenced) if broker.http_address
     ]

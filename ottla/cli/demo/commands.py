@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from ottla.cli import exits
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 from ottla.common.platforms import require_node_support
 
@@ -32,5 +31,5 @@ def demo(
 
     # The demo has its own cluster.
     os.environ.pop(ENVIRONMENT_VARIABLE, None)
-    if not exits.guarded(lambda: demo(file or default_file(), Console(soft_wrap=True), web=web)):
+    if not demo(file or default_file(), Console(soft_wrap=True), web=web):
         raise typer.Exit(1)

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
+import msgspec
 import typer
 
 from ottla.cli import exits, params, reports, runner, waits
@@ -92,8 +93,6 @@ def show(
     json: params.Json = False,
 ) -> None:
     """Show a dead letter: its origin, the handler's exception, and the record."""
-    import msgspec
-
     from ottla.cli.handlers import dead_letters_output
     from ottla.dead_letters.dead_letters import DeadLetters
 

@@ -2,9 +2,11 @@
 
 import logging
 import sys
+from collections.abc import Callable
 
 import structlog
 
+from ottla.app.monitoring.metrics import AppReport
 from ottla.app.monitoring.metrics_text import metrics_text
 from ottla.cli import exits
 from ottla.cli.handlers.worker_pool import ServedApp
@@ -35,39 +37,31 @@ class _AnyHost(AllowedHosts):
         return True
 
 
-class AppLivePage:
-    """Reports whether the app is alive."""
+def _livez(report: AppReport) -> HttpResponse:
+    """Return 200, or 503 if only a restart helps."""
+    health = report.health
+    return json(200 if health.live else 503, {"live": health.live, "reason": "" if health.live else health.reason})
 
-    def __init__(self, served: ServedApp) -> None:
+
+def _readyz(report: AppReport) -> HttpResponse:
+    """Return 200 if the app processes records, or 503 with the reason."""
+    return json(200 if report.health.ready else 503, {"ready": report.health.ready, "reason": report.health.reason})
+
+
+def _metrics(report: AppReport) -> HttpResponse:
+    """Return the metrics of all processes for Prometheus."""
+    return HttpResponse(200, PLAIN, [metrics_text(report).encode()])
+
+
+class _ReportPage:
+    """Shows a part of the app's current report."""
+
+    def __init__(self, served: ServedApp, respond: Callable[[AppReport], HttpResponse]) -> None:
         self._served = served
+        self._respond = respond
 
     async def get(self, _request: HttpRequest, /) -> HttpResponse:
-        """Return 200, or 503 if only a restart helps."""
-        health = (await self._served.report()).health
-        return json(200 if health.live else 503, {"live": health.live, "reason": "" if health.live else health.reason})
-
-
-class AppReadyPage:
-    """Reports whether the app processes records."""
-
-    def __init__(self, served: ServedApp) -> None:
-        self._served = served
-
-    async def get(self, _request: HttpRequest, /) -> HttpResponse:
-        """Return 200, or 503 with the reason."""
-        health = (await self._served.report()).health
-        return json(200 if health.ready else 503, {"ready": health.ready, "reason": health.reason})
-
-
-class AppMetricsPage:
-    """The app's metrics for Prometheus."""
-
-    def __init__(self, served: ServedApp) -> None:
-        self._served = served
-
-    async def get(self, _request: HttpRequest, /) -> HttpResponse:
-        """Return the metrics of all processes."""
-        return HttpResponse(200, PLAIN, [metrics_text(await self._served.report()).encode()])
+        return self._respond(await self._served.report())
 
 
 class Monitoring:
@@ -89,12 +83,9 @@ class Monitoring:
             self._listener = HttpListener(endpoint, security, SendBudget(), BodyBudget())
         except ListenerError as error:
             exits.fail(f"--http {address}: the port is in use, or the address is not this machine's ({error})")
-        self._site = HttpRouter(
-            _AnyHost(),
-            {"/livez": AppLivePage(served), "/readyz": AppReadyPage(served), "/metrics": AppMetricsPage(served)},
-            AllowedOrigins([]),
-            logins=None,
-        )
+        responses = {"/livez": _livez, "/readyz": _readyz, "/metrics": _metrics}
+        pages = {path: _ReportPage(served, respond) for path, respond in responses.items()}
+        self._site = HttpRouter(_AnyHost(), pages, AllowedOrigins([]), logins=None)
         host = host or "127.0.0.1"
         echo(f"ottla: http://{host}:{self._listener.port} serves /livez, /readyz and /metrics", err=True)
 

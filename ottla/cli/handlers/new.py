@@ -27,7 +27,7 @@ def new(
     name = folder.absolute().name
     if not NAME.fullmatch(name):
         raise typer.BadParameter(f"{name!r} is not a valid service name; use lower-case letters, digits, - and _")
-    written = exits.guarded(lambda: _write(folder, name))
+    written = _write(folder, name)
     reports.report(
         json,
         {"name": name, "files": [str(path) for path in written]},

@@ -2,18 +2,15 @@
 
 import argparse
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 import typer
 
-from ottla.cli.kafka.options import Parser, one_of, perform, tool_parser
+from ottla.cli.kafka.options import Parser, administer, one_of, tool_parser
 from ottla.cli.security.acl_options import why_never_matching
 from ottla.cli.terminal import as_line, echo
+from ottla.client.admin import Admin
 from ottla.client.security.acl_roles import CLUSTER_NAME, CONSUMING, PRODUCING, acl_operation
 from ottla.v1 import admin_pb2 as pb
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
 
 RESOURCES = {
     "topic": pb.ACL_RESOURCE_TYPE_TOPIC,
@@ -59,20 +56,16 @@ def kafka_acls(context: typer.Context) -> None:
         if not typer.confirm(f"Are you sure you want to delete {what}?"):
             return
 
-    async def work(listeners: str) -> int:
-        from ottla.client.admin import Admin
+    async def work(admin: Admin) -> None:
+        if args.add:
+            await admin.create_acls(acls)
+            _print("Adding ACLs", acls)
+        elif args.remove:
+            await admin.delete_acls(acls or patterns)
+        else:
+            await _list(admin, patterns or [pb.Acl()], args.principal)
 
-        async with Admin(listeners) as admin:
-            if args.add:
-                await admin.create_acls(acls)
-                _print("Adding ACLs", acls)
-            elif args.remove:
-                await admin.delete_acls(acls or patterns)
-            else:
-                await _list(admin, patterns or [pb.Acl()], args.principal)
-        return 0
-
-    perform(args, work)
+    administer(args, work)
 
 
 def _not_empty(text: str) -> str:
@@ -129,7 +122,7 @@ def _acls(args: argparse.Namespace, pattern: pb.Acl) -> Iterator[pb.Acl]:
                     yield acl
 
 
-async def _list(admin: "Admin", patterns: Sequence[pb.Acl], principals: Sequence[str]) -> None:
+async def _list(admin: Admin, patterns: Sequence[pb.Acl], principals: Sequence[str]) -> None:
     acls = [acl for pattern in patterns for acl in await admin.acls(pattern)]
     if not principals:
         _print("Current ACLs", acls)

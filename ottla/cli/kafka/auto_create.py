@@ -2,17 +2,16 @@
 the gRPC API does not.
 """
 
+from ottla.client.admin import Admin
 from ottla.client.errors import suppress_codes
 from ottla.errors import ErrorCode
+from ottla.v1 import admin_pb2 as pb
 
 AUTO_CREATE = "auto.create.topics.enable"
 
 
 async def create_if_missing(listeners: str, topic: str) -> None:
     """Create a missing topic if the brokers allow it. Raises BrokerError, NoBrokerError."""
-    from ottla.client.admin import Admin
-    from ottla.v1 import admin_pb2 as pb
-
     async with Admin(listeners) as admin:
         with suppress_codes(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
             await admin.topics([topic])

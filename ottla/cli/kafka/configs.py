@@ -3,19 +3,16 @@
 import argparse
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import typer
 
 from ottla.cli.kafka import quotas, scram
 from ottla.cli.kafka.entities import BROKERS, CLIENT_METRICS, GROUPS, TOPICS, Entities, add_options, entities
-from ottla.cli.kafka.options import Parser, one_of, perform, tool_parser
+from ottla.cli.kafka.options import Parser, administer, one_of, tool_parser
 from ottla.cli.terminal import as_line, echo
+from ottla.client.admin import Admin
 from ottla.client.security.passwords import MECHANISMS
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
-    from ottla.v1 import admin_pb2 as pb
+from ottla.v1 import admin_pb2 as pb
 
 TYPES = {
     TOPICS: "RESOURCE_TYPE_TOPIC",
@@ -56,40 +53,36 @@ def kafka_configs(context: typer.Context) -> None:
     if args.describe and (args.add_config or args.delete_config):
         parser.error("--describe can't be used with --add-config or --delete-config")
     added = _added(parser, args.add_config or "")
-    perform(args, lambda listeners: _work(listeners, selection, args, added))
+    administer(args, lambda admin: _work(admin, selection, args, added))
 
 
-async def _work(listeners: str, selection: Entities, args: argparse.Namespace, added: Mapping[str, str]) -> int:
-    from ottla.client.admin import Admin
-
+async def _work(admin: Admin, selection: Entities, args: argparse.Namespace, added: Mapping[str, str]) -> None:
     deleted = [key.strip() for key in (args.delete_config or "").split(",") if key.strip()]
-    async with Admin(listeners) as admin:
-        if not MECHANISMS.keys().isdisjoint((*added, *deleted)):
-            return await scram.alter(admin, selection, added, deleted)
-        if selection.kind in quotas.KINDS:
-            if args.alter:
-                return await quotas.alter(admin, selection, added, deleted)
-            code = await quotas.describe(admin, selection)
-            await scram.describe(admin, selection)
-            return code
-        if args.alter:
-            return await _alter(admin, selection, added, deleted)
-        return await _describe(admin, selection, everything=args.all)
+    if not MECHANISMS.keys().isdisjoint((*added, *deleted)):
+        await scram.alter(admin, selection, added, deleted)
+    elif selection.kind in quotas.KINDS and args.alter:
+        await quotas.alter(admin, selection, added, deleted)
+    elif selection.kind in quotas.KINDS:
+        await quotas.describe(admin, selection)
+        await scram.describe(admin, selection)
+    elif args.alter:
+        await _alter(admin, selection, added, deleted)
+    else:
+        await _describe(admin, selection, everything=args.all)
 
 
-async def _alter(admin: "Admin", selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
+async def _alter(admin: Admin, selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> None:
     resource = _resource(selection.kind, selection.name or "")
     await admin.alter_configs(resource, set_=added, unset=deleted)
     echo(selection.completed)
-    return 0
 
 
-async def _describe(admin: "Admin", selection: Entities, *, everything: bool) -> int:
+async def _describe(admin: Admin, selection: Entities, *, everything: bool) -> None:
     kind, name = selection.kind, selection.name
     known = await _known(admin, kind) if name is None or (name and not everything) else []
     if name and not everything and name not in known:
         echo(f"The {kind[:-1]} '{name}' doesn't exist and doesn't have dynamic config.")
-        return 0
+        return
     for entity in known if name is None else [name]:
         entries = await admin.configs(_resource(kind, entity))
         if entity:
@@ -101,10 +94,9 @@ async def _describe(admin: "Admin", selection: Entities, *, everything: bool) ->
         for entry in sorted(entries, key=lambda config: config.name):
             if everything or _source(entry.source) == own:
                 echo(_line(entry))
-    return 0
 
 
-async def _known(admin: "Admin", kind: str) -> list[str]:
+async def _known(admin: Admin, kind: str) -> list[str]:
     """Return all entities of a kind. For groups: those that exist or have settings. The default of brokers
     comes last.
     """
@@ -114,22 +106,18 @@ async def _known(admin: "Admin", kind: str) -> list[str]:
     return [*names, ""] if kind == BROKERS else names
 
 
-def _resource(kind: str, name: str) -> "pb.ConfigResource":
-    from ottla.v1 import admin_pb2 as pb
-
+def _resource(kind: str, name: str) -> pb.ConfigResource:
     return pb.ConfigResource(type=pb.ResourceType.Value(TYPES[kind]), name=name)
 
 
-def _line(entry: "pb.ConfigEntry") -> str:
+def _line(entry: pb.ConfigEntry) -> str:
     places = ", ".join(
         f"{SOURCES[_source(synonym.source)]}:{synonym.name}={synonym.value}" for synonym in entry.synonyms
     )
     return f"  {entry.name}={entry.value} sensitive=false synonyms={{{places}}}"
 
 
-def _source(number: "pb.ConfigSource.ValueType") -> str:
-    from ottla.v1 import admin_pb2 as pb
-
+def _source(number: pb.ConfigSource.ValueType) -> str:
     return pb.ConfigSource.Name(number).removeprefix("CONFIG_SOURCE_").lower()
 
 

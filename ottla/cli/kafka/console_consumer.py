@@ -24,6 +24,7 @@ from ottla.cli.line_formats import unescaped
 from ottla.cli.terminal import echo, for_output
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord
+from ottla.client.security.client_config import has_claim_check_url
 
 RESETS = {"earliest": "earliest", "latest": "latest", "none": "error"}
 NO_OP_FORMATTER = "NoOpMessageFormatter"
@@ -91,10 +92,9 @@ def kafka_console_consumer(context: typer.Context) -> None:
     perform(args, lambda listeners: _consume(listeners, args, settings))
 
 
-async def _consume(listeners: str, args: argparse.Namespace, settings: Any) -> int:
+async def _consume(listeners: str, args: argparse.Namespace, settings: Any) -> None:
     from ottla.cli.reading import cancelled_by_sigterm, poll_readable
     from ottla.client.consumer import Consumer
-    from ottla.client.security.client_config import has_claim_check_url
 
     if args.topic is not None and args.allows_new:
         await create_if_missing(listeners, args.topic)
@@ -116,7 +116,6 @@ async def _consume(listeners: str, args: argparse.Namespace, settings: Any) -> i
                     sys.stdout.buffer.flush()
     finally:
         echo(f"Processed a total of {count} messages", err=True)
-    return 0
 
 
 async def _start_consuming(consumer: Any, args: argparse.Namespace, group: str | None) -> None:

@@ -70,7 +70,7 @@ def kafka_console_producer(context: typer.Context) -> None:
     perform(args, lambda listeners: _produce(listeners, args, settings))
 
 
-async def _produce(listeners: str, args: argparse.Namespace, settings: Any) -> int:
+async def _produce(listeners: str, args: argparse.Namespace, settings: Any) -> None:
     from ottla.cli.producing import LineProducer
     from ottla.client.producer import Producer
 
@@ -80,7 +80,6 @@ async def _produce(listeners: str, args: argparse.Namespace, settings: Any) -> i
         await producer.partitions_for(args.topic)
         lines = LineProducer(producer, args.topic, reader.parse)
         await lines.send(lines.read(None), one_by_one=args.sync)
-    return 0
 
 
 class LineMessageReader:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import typer
 
-from ottla.cli import exits
 from ottla.cli.kafka import transaction_json
 from ottla.cli.kafka.group_json import key_and_value
 from ottla.cli.kafka.metadata_json import entry, has_secrets
@@ -53,7 +52,7 @@ def kafka_dump_log(context: typer.Context) -> None:
     for side in ("key", "value"):
         given = getattr(args, f"{side}_decoder_class")
         simple_class_name(parser, f"--{side}-decoder-class", given, DECODERS)
-    exits.guarded(lambda: _dump(args))
+    _dump(args)
 
 
 def _dump(args: argparse.Namespace) -> None:

@@ -7,11 +7,14 @@ from typing import Any
 
 import typer
 
-from ottla.cli.groups import CONSUMER_TYPES, STATES
+from ottla.cli.groups import CONSUMER_TYPES, STATES, committed_partitions, parse_topic_partitions
 from ottla.cli.kafka.options import IGNORED, one_of, perform, tool_parser
 from ottla.cli.terminal import as_line, echo, write_data
-from ottla.client.errors import suppress_codes
+from ottla.client.admin import Admin
+from ottla.client.errors import BrokerError, ClientError, suppress_codes
+from ottla.common.clock import wall_ms
 from ottla.common.commands import command_line
+from ottla.errors import ErrorCode
 
 SCENARIOS = ("to-earliest", "to-latest", "to-current")
 
@@ -51,14 +54,12 @@ def kafka_consumer_groups(context: typer.Context) -> None:
             request = _requested_reset(args)
         except typer.BadParameter as error:
             parser.error(f"{error.param_hint or '--reset-offsets'}: {error.message}")
-        _reset(args, request)
+        perform(args, lambda listeners: _reset(listeners, args, request))
     else:
         perform(args, lambda listeners: work(listeners, args))
 
 
 async def _list(listeners: str, args: argparse.Namespace) -> int:
-    from ottla.client.admin import Admin
-
     async with Admin(listeners) as admin:
         groups = await admin.groups(_words(args.state), _words(args.type) or CONSUMER_TYPES)
     if args.state is None and args.type is None:
@@ -80,11 +81,8 @@ async def _list(listeners: str, args: argparse.Namespace) -> int:
     return 0
 
 
-async def _consumer_groups(admin: Any, named: Sequence[str]) -> list[str]:
+async def _consumer_groups(admin: Admin, named: Sequence[str]) -> list[str]:
     """Return the named groups, or all consumer groups. Raises ClientError for a share group."""
-    from ottla.client.errors import ClientError
-    from ottla.errors import ErrorCode
-
     for name in named:
         with suppress_codes(ErrorCode.GROUP_ID_NOT_FOUND):
             if (await admin.describe_group(name)).type not in CONSUMER_TYPES:
@@ -95,17 +93,13 @@ async def _consumer_groups(admin: Any, named: Sequence[str]) -> list[str]:
 
 
 async def _describe(listeners: str, args: argparse.Namespace) -> int:
-    from ottla.cli.groups import now_ms
-    from ottla.client.admin import Admin
-    from ottla.client.errors import BrokerError
     from ottla.client.group_survey import survey
-    from ottla.errors import ErrorCode
 
     code = 0
     async with Admin(listeners) as admin:
         for name in await _consumer_groups(admin, args.group):
             try:
-                facts = await survey(admin, name, now_ms())
+                facts = await survey(admin, name, wall_ms())
             except BrokerError as error:
                 if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
                     raise
@@ -176,9 +170,6 @@ def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
 
 
 async def _delete(listeners: str, args: argparse.Namespace) -> int:
-    from ottla.client.admin import Admin
-    from ottla.client.errors import BrokerError
-
     failed: list[str] = []
     done: list[str] = []
     async with Admin(listeners) as admin:
@@ -196,19 +187,10 @@ async def _delete(listeners: str, args: argparse.Namespace) -> int:
 
 
 async def _delete_offsets(listeners: str, args: argparse.Namespace) -> int:
-    from ottla.cli.groups import parse_topic_partitions
-    from ottla.client.admin import Admin
-
     selected = parse_topic_partitions(args.topic)
     async with Admin(listeners) as admin:
         await _consumer_groups(admin, args.group)
-        known = await admin.group_offsets(args.group[0])
-        partitions = [
-            partition
-            for partition in known
-            if partition.topic in selected
-            and (selected[partition.topic] is None or partition.partition in (selected[partition.topic] or ()))
-        ]
+        partitions = await committed_partitions(admin, args.group[0], selected)
         outcome = await admin.delete_group_offsets(args.group[0], partitions)
     _columns(
         ("TOPIC", "PARTITION", "STATUS"),
@@ -222,21 +204,14 @@ async def _delete_offsets(listeners: str, args: argparse.Namespace) -> int:
 
 async def _reset_consumer_groups(listeners: str, request: Any) -> list[Any]:
     from ottla.cli.reset_offsets import moves
-    from ottla.client.admin import Admin
 
     async with Admin(listeners) as admin:
         groups = await _consumer_groups(admin, request.groups or ())
     return await moves(listeners, request._replace(groups=groups)) if groups else []
 
 
-def _reset(args: argparse.Namespace, request: Any) -> None:
-    moves: list[Any] = []
-
-    async def work(listeners: str) -> int:
-        moves.extend(await _reset_consumer_groups(listeners, request))
-        return 0
-
-    perform(args, work)
+async def _reset(listeners: str, args: argparse.Namespace, request: Any) -> None:
+    moves = await _reset_consumer_groups(listeners, request)
     if args.export:
         from ottla.client.offset_reset import exported
 
@@ -260,20 +235,7 @@ def _requested_reset(args: argparse.Namespace) -> Any:
         to_time_ms = datetime_ms(args.to_datetime) if args.to_datetime else None
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--to-datetime") from None
-    return RequestedReset.of(
-        group=args.group,
-        topic=args.topic,
-        all_topics=args.all_topics,
-        to_earliest=args.to_earliest,
-        to_latest=args.to_latest,
-        to_current=args.to_current,
-        to_offset=args.to_offset,
-        shift_by=args.shift_by,
-        to_time_ms=to_time_ms,
-        by_duration=args.by_duration,
-        from_file=args.from_file,
-        execute=args.execute,
-    )
+    return RequestedReset.of(**vars(args), to_time_ms=to_time_ms)
 
 
 def _words(text: str | None) -> list[str]:

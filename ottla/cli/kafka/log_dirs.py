@@ -5,9 +5,10 @@ from typing import Any
 
 import typer
 
-from ottla.cli.kafka.options import perform, tool_parser
+from ottla.cli.kafka.options import administer, tool_parser
 from ottla.cli.reports import id_list
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 
 
 def kafka_log_dirs(context: typer.Context) -> None:
@@ -23,30 +24,27 @@ def kafka_log_dirs(context: typer.Context) -> None:
         parser.error(f"--broker-list {args.broker_list}: ids of brokers, like 1,2,3")
     topics = [topic for topic in args.topic_list.split(",") if topic]
 
-    async def work(listeners: str) -> int:
-        from ottla.client.admin import Admin
-
-        async with Admin(listeners) as admin:
-            existing = [
-                broker.node_id
-                for broker in (await admin.describe_cluster()).brokers
-                if not broker.fenced or broker.node_id in brokers
-            ]
-            if unknown := sorted(brokers.difference(existing)):
-                echo(
-                    f"ERROR: The given brokers do not exist from --broker-list: {id_list(unknown)}. "
-                    f"Current existent brokers: {id_list(existing)}",
-                    err=True,
-                )
-                return 1
-            echo("Querying brokers for log directories information")
-            node_ids = sorted(brokers or existing)
-            described = [_broker(await admin.log_dir(node_id, topics)) for node_id in node_ids]
+    async def work(admin: Admin) -> int:
+        existing = [
+            broker.node_id
+            for broker in (await admin.describe_cluster()).brokers
+            if not broker.fenced or broker.node_id in brokers
+        ]
+        if unknown := sorted(brokers.difference(existing)):
+            echo(
+                f"ERROR: The given brokers do not exist from --broker-list: {id_list(unknown)}. "
+                f"Current existent brokers: {id_list(existing)}",
+                err=True,
+            )
+            return 1
+        echo("Querying brokers for log directories information")
+        node_ids = sorted(brokers or existing)
+        described = [_broker(await admin.log_dir(node_id, topics)) for node_id in node_ids]
         echo(f"Received log directory information from brokers {id_list(node_ids)}")
         echo(json.dumps({"brokers": described, "version": 1}, separators=(",", ":")))
         return 0
 
-    perform(args, work)
+    administer(args, work)
 
 
 def _broker(log_dir: Any) -> dict[str, Any]:

@@ -4,13 +4,14 @@ import argparse
 import json
 import re
 import textwrap
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NoReturn
 
 import typer
 
 from ottla.cli import params, runner
+from ottla.client.admin import Admin
 from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
 from ottla.client.security.client_settings import ClientConfigError, security_properties
 from ottla.common.properties import read_properties
@@ -127,11 +128,11 @@ def _api_timeout_s(args: argparse.Namespace) -> float:
     return int(text) / 1000
 
 
-def perform(args: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any, int]]) -> None:
-    """Find the gRPC addresses, run the work, and exit with its result."""
+def perform(args: argparse.Namespace, work: Callable[[str], Awaitable[int | None]]) -> None:
+    """Find the gRPC addresses, run the work, and exit with its result, if it has one."""
     from ottla.cli.kafka.bootstrap import wait_for_grpc_listeners
 
-    async def configure_and_work() -> int:
+    async def configure_and_work() -> int | None:
         COMMAND_CONFIG.set(client_config(args))
         listeners = await wait_for_grpc_listeners(args.bootstrap_server, _api_timeout_s(args))
         return await work(params.reachable_bootstrap(listeners))
@@ -139,3 +140,8 @@ def perform(args: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any, 
     code = runner.run(configure_and_work())
     if code:
         raise typer.Exit(code)
+
+
+def administer(args: argparse.Namespace, work: Callable[[Admin], Awaitable[int | None]]) -> None:
+    """Do the same as `perform`, for work that needs only an admin client."""
+    perform(args, lambda listeners: runner.with_admin(listeners, work))

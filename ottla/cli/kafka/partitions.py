@@ -6,8 +6,10 @@ from typing import Any
 
 import typer
 
-from ottla.cli.kafka.options import json_file, perform, tool_parser
+from ottla.cli.kafka.options import administer, json_file, tool_parser
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
+from ottla.errors import ErrorCode, OttlaError
 
 NAMES = "A JSON file: {0}"
 ELECTED = "Successfully completed leader election ({0}) for partitions "
@@ -48,23 +50,18 @@ def kafka_delete_records(context: typer.Context) -> None:
     if not all(isinstance(entry.get("offset"), int) for entry in entries):
         parser.error("each partition needs an offset, before which records are deleted; -1: all")
 
-    async def work(listeners: str) -> int:
-        from ottla.client.admin import Admin
-        from ottla.errors import OttlaError
-
+    async def work(admin: Admin) -> None:
         echo("Executing records delete operation\nRecords delete operation completed:")
-        async with Admin(listeners) as admin:
-            for entry in entries:
-                topic, partition = entry["topic"], entry["partition"]
-                try:
-                    start = await admin.delete_records(topic, partition, entry["offset"])
-                except OttlaError as error:
-                    echo(f"partition: {topic}-{partition}\terror: {error}")
-                else:
-                    echo(f"partition: {topic}-{partition}\tlow_watermark: {start}")
-        return 0
+        for entry in entries:
+            topic, partition = entry["topic"], entry["partition"]
+            try:
+                start = await admin.delete_records(topic, partition, entry["offset"])
+            except OttlaError as error:
+                echo(f"partition: {topic}-{partition}\terror: {error}")
+            else:
+                echo(f"partition: {topic}-{partition}\tlow_watermark: {start}")
 
-    perform(args, work)
+    administer(args, work)
 
 
 def kafka_leader_election(context: typer.Context) -> None:
@@ -91,12 +88,8 @@ def kafka_leader_election(context: typer.Context) -> None:
     if args.topic is not None:
         partitions = [(args.topic, args.partition)]
 
-    async def work(listeners: str) -> int:
-        from ottla.client.admin import Admin
-        from ottla.errors import ErrorCode
-
-        async with Admin(listeners) as admin:
-            elections = await admin.elect_leaders(partitions, unclean=args.election_type == "UNCLEAN")
+    async def work(admin: Admin) -> int:
+        elections = await admin.elect_leaders(partitions, unclean=args.election_type == "UNCLEAN")
         done, needless = [], []
         failed = 0
         for election in elections:
@@ -117,4 +110,4 @@ def kafka_leader_election(context: typer.Context) -> None:
             echo(LEADS_ALREADY + named(needless))
         return int(failed > 0)
 
-    perform(args, work)
+    administer(args, work)

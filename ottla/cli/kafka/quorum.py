@@ -7,8 +7,9 @@ from typing import Any
 
 import typer
 
-from ottla.cli.kafka.options import IGNORED, perform, tool_parser
+from ottla.cli.kafka.options import IGNORED, administer, tool_parser
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 
 NO_DIRECTORY = "A" * 22
 """Kafka's value for a missing directory id. Ottla identifies voters by node."""
@@ -44,22 +45,18 @@ def kafka_metadata_quorum(context: typer.Context) -> None:
             parser.error("add-controller needs --command-config with the node.id of the new voter")
         args.controller_id = int(node_id)
 
-    async def work(listeners: str) -> int:
-        from ottla.client.admin import Admin
+    async def work(admin: Admin) -> None:
+        if args.verb != "describe":
+            await _change(admin, args)
+        elif args.status:
+            await _status(admin)
+        else:
+            await _replication(admin, human=args.human_readable)
 
-        async with Admin(listeners) as admin:
-            if args.verb != "describe":
-                await _change(admin, args)
-            elif args.status:
-                await _status(admin)
-            else:
-                await _replication(admin, human=args.human_readable)
-        return 0
-
-    perform(args, work)
+    administer(args, work)
 
 
-async def _change(admin: Any, args: argparse.Namespace) -> None:
+async def _change(admin: Admin, args: argparse.Namespace) -> None:
     node_id = args.controller_id
     if args.verb == "add-controller":
         if not args.dry_run:
@@ -72,7 +69,7 @@ async def _change(admin: Any, args: argparse.Namespace) -> None:
     echo(f"{done} KRaft controller {node_id} with directory id {args.controller_directory_id}")
 
 
-async def _status(admin: Any) -> None:
+async def _status(admin: Admin) -> None:
     quorum = await admin.describe_quorum()
     lag = max((replica.lag for replica in quorum.replicas if replica.voter), default=0)
     rows = {
@@ -93,7 +90,7 @@ def _members(quorum: Any, *, voters: bool) -> str:
     return json.dumps([{"id": replica.node_id} for replica in quorum.replicas if replica.voter == voters])
 
 
-async def _replication(admin: Any, *, human: bool) -> None:
+async def _replication(admin: Admin, *, human: bool) -> None:
     quorum = await admin.describe_quorum()
     now_ms = time.time_ns() // 1_000_000
     rows = [COLUMNS]

@@ -3,14 +3,12 @@
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from itertools import zip_longest
-from typing import TYPE_CHECKING
 
+from ottla.cli import exits
 from ottla.cli.kafka.entities import CLIENTS, IPS, USERS, Entities
 from ottla.cli.terminal import as_line, echo
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
-    from ottla.v1 import admin_pb2 as pb
+from ottla.client.admin import Admin
+from ottla.v1 import admin_pb2 as pb
 
 KINDS = {USERS: "user", CLIENTS: "client-id", IPS: "ip"}
 # In Kafka's order.
@@ -19,7 +17,7 @@ SHOWN = {"user": "user-principal", "client-id": "client-id", "ip": "ip"}
 _EXPONENT_FROM = 10_000_000
 
 
-async def describe(admin: "Admin", selection: Entities) -> int:
+async def describe(admin: Admin, selection: Entities) -> None:
     """Print one line for each entity that has quotas, as Kafka does."""
     names: dict[str, str | None] = {}
     any_of = []
@@ -30,29 +28,27 @@ async def describe(admin: "Admin", selection: Entities) -> int:
             names[KINDS[kind]] = name or None
     for line in sorted(map(line_of, await admin.client_quotas(names, any_of=any_of, strict=True))):
         echo(as_line(line))
-    return 0
 
 
-async def alter(admin: "Admin", selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
-    """Change quotas, and return the exit code."""
+async def alter(admin: Admin, selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> None:
+    """Change quotas."""
     rates = {}
     for key, text in added.items():
         try:
             rates[key] = float(text)
         except ValueError:
-            return _refuse(f"Cannot parse quota configuration value for {key}: {text}")
+            exits.fail(f"Cannot parse quota configuration value for {key}: {text}")
     entity = {KINDS[kind]: name or None for kind, name in zip(selection.kinds, selection.names, strict=True)}
     if deleted:
         quotas = await admin.client_quotas(entity, strict=True)
         unknown = [key for key in deleted if not quotas or key not in quotas[0].rates]
         if unknown:
-            return _refuse(f"Invalid config(s): {','.join(unknown)}")
+            exits.fail(f"Invalid config(s): {','.join(unknown)}")
     await admin.alter_client_quotas(entity, set_=rates, unset=deleted)
     echo(selection.completed)
-    return 0
 
 
-def line_of(quota: "pb.ClientQuota") -> str:
+def line_of(quota: pb.ClientQuota) -> str:
     """Format an entity and its quotas as Kafka does."""
     parts = {part.kind: part.name if part.HasField("name") else None for part in quota.entity}
     who = ", ".join(
@@ -70,8 +66,3 @@ def java_double(value: float) -> str:
         return repr(value)
     digits = "".join(map(str, Decimal(repr(value)).normalize().as_tuple().digits))
     return f"{digits[0]}.{digits[1:] or '0'}E{Decimal(repr(value)).adjusted()}"
-
-
-def _refuse(message: str) -> int:
-    echo(f"ottla: {message}", err=True)
-    return 1

@@ -9,7 +9,7 @@ from typing import Any
 
 import typer
 
-from ottla.cli.kafka.options import IGNORED, json_file, one_of, perform, tool_parser
+from ottla.cli.kafka.options import IGNORED, administer, json_file, one_of, tool_parser
 from ottla.cli.kafka.partitions import named, partitions_file
 from ottla.cli.reports import id_list
 from ottla.cli.terminal import echo
@@ -41,25 +41,9 @@ def kafka_reassign_partitions(context: typer.Context) -> None:
         parser.error("--generate requires --topics-to-move-json-file and --broker-list")
     if not (args.list or args.generate) and args.reassignment_json_file is None:
         parser.error("--reassignment-json-file is needed")
-    work = next(
-        action
-        for name, action in (
-            ("execute", _execute),
-            ("verify", _verify),
-            ("list", _list),
-            ("cancel", _cancel),
-            ("generate", _generate),
-        )
-        if getattr(args, name)
-    )
-
-    async def connected(listeners: str) -> int:
-        from ottla.client.admin import Admin
-
-        async with Admin(listeners) as admin:
-            return await work(admin, args)
-
-    perform(args, connected)
+    actions = {"execute": _execute, "verify": _verify, "list": _list, "cancel": _cancel, "generate": _generate}
+    work = next(action for name, action in actions.items() if getattr(args, name))
+    administer(args, lambda admin: work(admin, args))
 
 
 def _ids(text: str) -> list[int]:

@@ -2,21 +2,19 @@
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
 
+from ottla.cli import exits
 from ottla.cli.kafka.entities import USERS, Entities
 from ottla.cli.terminal import as_line, echo
+from ottla.client.admin import Admin
 from ottla.client.errors import suppress_codes
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, mechanism_name
 from ottla.errors import ErrorCode
 
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
-
 _CREDENTIAL = re.compile(r"(?:iterations=(\d{1,9}),)?password=(.+)", re.DOTALL)
 
 
-async def describe(admin: "Admin", selection: Entities) -> None:
+async def describe(admin: Admin, selection: Entities) -> None:
     """Print one line for each of the named users that has credentials, as Kafka does."""
     if selection.kinds != (USERS,) or selection.name == "":
         return
@@ -31,27 +29,21 @@ async def describe(admin: "Admin", selection: Entities) -> None:
         echo(f"SCRAM credential configs for user-principal '{as_line(user.name)}' are {shown}")
 
 
-async def alter(admin: "Admin", selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
-    """Set and delete credentials of one user, and return the exit code. No message shows a value."""
+async def alter(admin: Admin, selection: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> None:
+    """Set and delete credentials of one user. No message shows a value."""
     if selection.kinds != (USERS,) or not selection.name:
-        return _refuse("SCRAM credentials belong to one named user: use --entity-type users --entity-name NAME")
+        exits.fail("SCRAM credentials belong to one named user: use --entity-type users --entity-name NAME")
     if not MECHANISMS.keys() >= {*added, *deleted}:
-        return _refuse("Cannot alter both quota and SCRAM credential configs simultaneously for users")
+        exits.fail("Cannot alter both quota and SCRAM credential configs simultaneously for users")
     for mechanism, text in added.items():
         match = _CREDENTIAL.fullmatch(text)
         if match is None:
-            return _refuse(f"Invalid credential property: use {mechanism}=[iterations=N,password=PASSWORD]")
+            exits.fail(f"Invalid credential property: use {mechanism}=[iterations=N,password=PASSWORD]")
         iterations = int(match[1] or ITERATIONS_MIN)
         try:
             await admin.set_password(selection.name, match[2], mechanisms=[mechanism], iterations=iterations)
         except ValueError as error:
-            return _refuse(str(error))
+            exits.fail(str(error))
     if deleted:
         await admin.delete_user(selection.name, mechanisms=deleted)
     echo(selection.completed)
-    return 0
-
-
-def _refuse(message: str) -> int:
-    echo(f"ottla: {message}", err=True)
-    return 1

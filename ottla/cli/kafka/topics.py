@@ -7,9 +7,14 @@ from uuid import UUID
 
 import typer
 
-from ottla.cli.kafka.options import one_of, perform, properties, tool_parser
+from ottla.cli.kafka.options import administer, one_of, properties, tool_parser
 from ottla.cli.reports import id_list
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
+from ottla.client.errors import BrokerError
+from ottla.client.offsets import OffsetSpec
+from ottla.errors import ErrorCode
+from ottla.v1 import admin_pb2 as pb
 from ottla.wire.primitives import uuid_text
 
 
@@ -45,51 +50,45 @@ def kafka_topics(context: typer.Context) -> None:
         parser.error("The partitions must be greater than 0")
     if args.replication_factor is not None and not 1 <= args.replication_factor <= 32767:
         parser.error("The replication factor must be between 1 and 32767 inclusive")
-    perform(args, lambda listeners: _topics(listeners, args))
+    administer(args, lambda admin: _topics(admin, args))
 
 
-async def _topics(listeners: str, args: argparse.Namespace) -> int:
-    from ottla.client.admin import Admin
-    from ottla.client.errors import BrokerError
-    from ottla.errors import ErrorCode
-
-    async with Admin(listeners) as admin:
-        if args.create:
-            try:
-                await admin.create_topic(
-                    args.topic,
-                    partitions=args.partitions or -1,
-                    replication_factor=args.replication_factor or -1,
-                    configs=properties(args.config),
-                    assignments=[
-                        [int(node) for node in part.split(":")] for part in args.replica_assignment.split(",") if part
-                    ],
-                )
-            except BrokerError as error:
-                if not (args.if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
-                    raise
-            else:
-                echo(f"Created topic {args.topic}.")
-            return 0
-        topics = [topic for topic in await admin.topics() if _chosen(topic, args)]
-        if not topics and (args.topic or args.topic_id) and not args.list:
-            if args.if_exists:
-                return 0
-            echo(
-                f"Error while executing topic command : Topic '{args.topic or args.topic_id}' does not exist as "
-                f"expected",
-                err=True,
+async def _topics(admin: Admin, args: argparse.Namespace) -> int:
+    if args.create:
+        try:
+            await admin.create_topic(
+                args.topic,
+                partitions=args.partitions or -1,
+                replication_factor=args.replication_factor or -1,
+                configs=properties(args.config),
+                assignments=[
+                    [int(node) for node in part.split(":")] for part in args.replica_assignment.split(",") if part
+                ],
             )
-            return 1
-        for topic in sorted(topics, key=lambda topic: topic.name):
-            if args.list:
-                echo(topic.name)
-            elif args.delete:
-                await admin.delete_topic(topic.name)
-            elif args.alter:
-                await admin.create_partitions(topic.name, args.partitions)
-            else:
-                await _describe(admin, topic, args)
+        except BrokerError as error:
+            if not (args.if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
+                raise
+        else:
+            echo(f"Created topic {args.topic}.")
+        return 0
+    topics = [topic for topic in await admin.topics() if _chosen(topic, args)]
+    if not topics and (args.topic or args.topic_id) and not args.list:
+        if args.if_exists:
+            return 0
+        echo(
+            f"Error while executing topic command : Topic '{args.topic or args.topic_id}' does not exist as expected",
+            err=True,
+        )
+        return 1
+    for topic in sorted(topics, key=lambda topic: topic.name):
+        if args.list:
+            echo(topic.name)
+        elif args.delete:
+            await admin.delete_topic(topic.name)
+        elif args.alter:
+            await admin.create_partitions(topic.name, args.partitions)
+        else:
+            await _describe(admin, topic, args)
     return 0
 
 
@@ -101,7 +100,7 @@ def _chosen(topic: Any, args: argparse.Namespace) -> bool:
     return args.topic is None or bool(re.fullmatch(args.topic, topic.name))
 
 
-async def _describe(admin: Any, topic: Any, args: argparse.Namespace) -> None:
+async def _describe(admin: Admin, topic: Any, args: argparse.Namespace) -> None:
     configs = {entry.name: entry for entry in await admin.topic_configs(topic.name)}
     minimum = int(configs["min.insync.replicas"].value)
     shown = [partition for partition in topic.partitions if _matches_filters(partition, args, minimum)]
@@ -134,8 +133,6 @@ async def _describe(admin: Any, topic: Any, args: argparse.Namespace) -> None:
 
 def _is_set(entry: Any) -> bool:
     """Return whether the value was set at runtime, for the topic or the cluster."""
-    from ottla.v1 import admin_pb2 as pb
-
     return entry.source in (pb.CONFIG_SOURCE_TOPIC, pb.CONFIG_SOURCE_BROKER, pb.CONFIG_SOURCE_CLUSTER)
 
 
@@ -168,7 +165,7 @@ def kafka_get_offsets(context: typer.Context) -> None:
         spec, rules = _spec(args.time), _rules(args)
     except ValueError as error:
         parser.error(str(error))
-    perform(args, lambda listeners: _offsets(listeners, args, spec, rules))
+    administer(args, lambda admin: _offsets(admin, args, spec, rules))
 
 
 Rule = tuple[str, range | None]
@@ -198,8 +195,6 @@ def _numbers(text: str) -> range | None:
 
 
 def _spec(text: str) -> Any:
-    from ottla.client.offsets import OffsetSpec
-
     named = {
         **dict.fromkeys(("latest", "-1"), OffsetSpec.LATEST),
         **dict.fromkeys(("earliest", "-2"), OffsetSpec.EARLIEST),
@@ -216,21 +211,18 @@ def _spec(text: str) -> Any:
         ) from None
 
 
-async def _offsets(listeners: str, args: argparse.Namespace, spec: Any, rules: list[Rule]) -> int:
-    from ottla.client.admin import Admin
-
-    async with Admin(listeners) as admin:
-        partitions = [
-            (topic.name, partition.partition)
-            for topic in await admin.topics()
-            if not (args.exclude_internal_topics and topic.internal)
-            for partition in topic.partitions
-            if partition.leader_id >= 0 and _matches(topic.name, partition.partition, rules)
-        ]
-        if not partitions:
-            echo("Could not match any topic-partitions with the specified filters", err=True)
-            return 1
-        offsets = await admin.offsets(dict.fromkeys(partitions, spec))
+async def _offsets(admin: Admin, args: argparse.Namespace, spec: Any, rules: list[Rule]) -> int:
+    partitions = [
+        (topic.name, partition.partition)
+        for topic in await admin.topics()
+        if not (args.exclude_internal_topics and topic.internal)
+        for partition in topic.partitions
+        if partition.leader_id >= 0 and _matches(topic.name, partition.partition, rules)
+    ]
+    if not partitions:
+        echo("Could not match any topic-partitions with the specified filters", err=True)
+        return 1
+    offsets = await admin.offsets(dict.fromkeys(partitions, spec))
     for topic_name, partition in sorted(offsets):
         offset = offsets[topic_name, partition].offset
         # Like Kafka, print no line for a partition without a record at or after that time.

@@ -1,6 +1,6 @@
 """`ottla acls`: adds, lists, removes and explains the rights of users."""
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -8,12 +8,10 @@ from ottla.cli import exits, params, reports, runner
 from ottla.cli.security import acl_options as options
 from ottla.cli.security import readable_copies
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.client.security.acl_roles import acl_operation
 from ottla.common.commands import command_line
 from ottla.v1 import admin_pb2 as pb
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
 
 app = typer.Typer(no_args_is_help=True, help="Add, list, remove and explain access control rules (ACLs).")
 
@@ -113,7 +111,7 @@ def list_acls(
         for kind, name in options.named_resources(topic, group, transactional_id, cluster=cluster)
     ] or [pb.Acl(principal=principal)]
 
-    async def work(admin: "Admin") -> list[pb.Acl]:
+    async def work(admin: Admin) -> list[pb.Acl]:
         return list(
             {acl.SerializeToString(): acl for acl_filter in filters for acl in await admin.acls(acl_filter)}.values()
         )

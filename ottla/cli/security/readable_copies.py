@@ -1,17 +1,14 @@
 """Finds the retry logs and dead letters in which a principal can read records of a topic that it may not read."""
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING
 
+from ottla.client.admin import Admin
 from ottla.client.security.acl_roles import TOPIC
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import is_retry_topic_of
 from ottla.v1 import admin_pb2 as pb
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
 
 COPIES_MAX = 100
 """The number of topics whose rights are checked, with one request each."""
@@ -25,7 +22,7 @@ def denies_reading(acl: pb.Acl) -> bool:
     )
 
 
-async def warnings(admin: "Admin", denied: pb.Acl) -> list[str]:
+async def warnings(admin: Admin, denied: pb.Acl) -> list[str]:
     """Return lines that name the readable copies of a denied topic or prefix, with the rule that closes them."""
     principal, name, host = denied.principal, denied.resource_name, denied.host.removeprefix("*")
     topics = {topic.name for topic in await admin.topics()}

@@ -6,21 +6,20 @@ import re
 import secrets
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple, cast
+from typing import Annotated, NamedTuple, cast
 
 import typer
 
 from ottla.certificates.secret_files import keep_out_of_git, write_private
 from ottla.cli import exits, params, reports, runner
+from ottla.client.admin import Admin
+from ottla.client.cluster_view import addresses_and_config
 from ottla.client.errors import suppress_codes
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
 from ottla.client.security.user_login import toml_text
 from ottla.common.secret import Secret
 from ottla.common.text_files import PASSWORD_BYTES_MAX, TextFileError, decode_text, read_text
 from ottla.errors import ErrorCode
-
-if TYPE_CHECKING:
-    from ottla.client.admin import Admin
 
 app = typer.Typer(no_args_is_help=True, help="Create, list and delete users, and change their passwords.")
 
@@ -81,7 +80,7 @@ def create(
     password = read_password(password_file, generate=generate)
     config = _client_config(name, password, bootstrap, save_config, mechanisms[0] if mechanism else "")
 
-    async def work(admin: "Admin") -> None:
+    async def work(admin: Admin) -> None:
         with suppress_codes(ErrorCode.RESOURCE_NOT_FOUND):
             await admin.users([name])
             exits.fail(f"user {name!r} already exists: use rotate to change its password")
@@ -104,7 +103,7 @@ def rotate(
     password = read_password(password_file, generate=generate)
     config = _client_config(name, password, bootstrap, save_config)
 
-    async def work(admin: "Admin") -> None:
+    async def work(admin: Admin) -> None:
         (user,) = await admin.users([name])
         await admin.set_password(
             name,
@@ -173,8 +172,6 @@ def _client_config(
     name: str, password: str, bootstrap: str, file: Path | None, mechanism: str = ""
 ) -> _ConfigFile | None:
     """Prepare the file of --save-config before anything changes: a generated password must not get lost."""
-    from ottla.client.cluster_view import addresses_and_config
-
     if file is None:
         return None
     if file.is_dir() or not os.access(file.absolute().parent, os.W_OK):
