@@ -310,7 +310,7 @@ async def test_the_console_joins_the_reports_of_all_coordinators(monkeypatch: py
         assert (summary.lag, summary.stuck) == (6, False), "an acknowledgement after the start offset is progress"
 
 
-@pytest.mark.parametrize("limit", ["shares.coordinator.STATES_MAX", "groups.share.groups.GROUPS_MAX"])
+@pytest.mark.parametrize("limit", ["shares.core.coordinator.STATES_MAX", "groups.share.groups.GROUPS_MAX"])
 async def test_a_principal_cannot_use_up_a_limit_and_everybody_learns_of_the_refusal(
     limit: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
