@@ -123,12 +123,11 @@ class Router:
         check_type("listen(batch)", batch, int, "a whole number")
         check_type("listen(to)", to, str, "the name of one topic")
         check_type("listen(reply)", reply, bool | str | re.Pattern, "True, the name of a topic, or a compiled pattern")
-        own = retry if isinstance(retry, Retry) else Retry()
         limit_s = None if timeout is None else seconds(timeout, "listen(timeout)")
         check_type("listen(dead_letter_expired)", dead_letter_expired, bool, "True or False")
         limits = CallLimits.of(rate_limit, max_concurrency, priority)
         settings = HandlerSettings(
-            retry=own,
+            retry=retry if isinstance(retry, Retry) else Retry(),
             concurrency=concurrency,
             ack=ack or Ack(),
             batch=batch,
