@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from ottla.cluster.counters import AuditCounters
 from ottla.cluster.security.audit.events import AuditKind
-from ottla.common.prometheus import Family, MetricKind, single_series
+from ottla.common.prometheus import Family, counter
 
 _COUNTED = (
     ("ottla_logins_total", AuditKind.LOGIN, "Successful logins."),
@@ -19,7 +19,5 @@ def audit_families(counters: AuditCounters | None) -> Iterator[Family]:
     if counters is None:
         return
     for name, kind, meaning in _COUNTED:
-        yield single_series(name, MetricKind.COUNTER, meaning, counters.events[kind])
-    yield single_series(
-        "ottla_audit_dropped_events_total", MetricKind.COUNTER, "Events that were not logged.", counters.dropped
-    )
+        yield counter(name, meaning, counters.events[kind])
+    yield counter("ottla_audit_dropped_events_total", "Events that were not logged.", counters.dropped)

@@ -4,17 +4,15 @@ It adds the lag in seconds with the names of kafka_lag_exporter. That exporter e
 of the record that a group reads next.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, PartitionOffsets, total_lag
-from ottla.common.prometheus import SERIES_MAX, Family, MetricKind, Sample, escaped, labels, single_series
+from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, GroupLag, total_lag
+from ottla.common.prometheus import SERIES_MAX, Family, MetricKind, Sample, escaped, gauge, labels
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
 
 PER_PARTITION = 7
 """The number of families with a series for each partition."""
-
-_Row = tuple[str, PartitionOffsets | None, PartitionRegistration]
 
 
 async def families(facts: ClusterFacts) -> list[Family]:
@@ -28,7 +26,7 @@ async def families(facts: ClusterFacts) -> list[Family]:
     ]
     too_many = len(facts.offsets) * PER_PARTITION > SERIES_MAX
     return [
-        single_series("kafka_brokers", MetricKind.GAUGE, "Brokers in the cluster that are not fenced.", len(alive)),
+        gauge("kafka_brokers", "Brokers in the cluster that are not fenced.", len(alive)),
         Family("kafka_broker_info", MetricKind.ANY, "A broker and its address.", brokers),
         *await _groups(facts.groups),
         Family("kafka_topic_partitions", MetricKind.GAUGE, "Partitions of a topic.", topics),
@@ -49,58 +47,40 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         (f'topic="{position.topic}",partition="{position.partition}"}}', escaped(group.group_id), position)
         async for group, position in in_slices((group, position) for group in groups for position in group.lags)
     ]
-    members = [Sample(labels(consumergroup=group.group_id), group.members) for group in groups]
+
+    def family(name: str, meaning: str, label: str, value: Callable[[GroupLag], float]) -> Family:
+        """A series is absent while its value is unknown."""
+        samples = (
+            Sample(f'{{{label}="{group}",{at}', known) for at, group, lag in places if (known := value(lag)) >= 0
+        )
+        return Family(f"kafka_consumergroup_{name}", MetricKind.GAUGE, meaning, samples)
+
     return [
-        Family("kafka_consumergroup_members", MetricKind.GAUGE, "Members of a group.", members),
-        *_queues(groups),
-        Family(
-            "ottla_consumergroup_outage",
-            MetricKind.GAUGE,
-            "1 if the handlers of a group fail for many keys, so that they pause.",
-            [Sample(labels(consumergroup=group.group_id), int(group.is_outage)) for group in groups],
-        ),
-        Family(
-            "ottla_consumergroup_records_without_commit",
-            MetricKind.GAUGE,
-            "Records in assigned partitions in which a group has never committed, so that its lag there is unknown.",
-            [Sample(labels(consumergroup=group.group_id), sum(group.uncommitted.values())) for group in groups],
-        ),
-        Family(
-            "kafka_consumergroup_current_offset",
-            MetricKind.GAUGE,
+        *_whole_groups(groups),
+        family(
+            "current_offset",
             "The committed offset of a group, or the start offset of a share group.",
-            (
-                Sample(f'{{consumergroup="{group}",{at}', position.offset)
-                for at, group, position in places
-                if position.offset >= 0
-            ),
+            "consumergroup",
+            lambda position: position.offset,
         ),
-        Family(
-            "kafka_consumergroup_lag",
-            MetricKind.GAUGE,
+        family(
+            "lag",
             "Records that a group has not finished, without those in its retry log.",
-            (
-                Sample(f'{{consumergroup="{group}",{at}', position.lag)
-                for at, group, position in places
-                if position.lag >= 0
-            ),
+            "consumergroup",
+            lambda position: position.lag,
         ),
-        Family(
-            "kafka_consumergroup_group_lag_seconds",
-            MetricKind.GAUGE,
+        family(
+            "group_lag_seconds",
             "The age of the next record that a group reads; 0 when it has read all.",
-            (
-                Sample(f'{{group="{group}",{at}', position.lag_s)
-                for at, group, position in places
-                if position.lag_s >= 0
-            ),
+            "group",
+            lambda position: position.lag_s,
         ),
         *await _sums(groups),
     ]
 
 
-def _queues(groups: Sequence[CoordinatedGroup]) -> list[Family]:
-    """Return the figures of queues. A series is absent while its figure is unknown."""
+def _whole_groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
+    """Return the figures that a group has once. A series is absent while its figure is unknown."""
 
     def family(name: str, meaning: str, value: Callable[[CoordinatedGroup], float | None]) -> Family:
         values = ((group.group_id, value(group)) for group in groups)
@@ -108,6 +88,7 @@ def _queues(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         return Family(name, MetricKind.GAUGE, meaning, samples)
 
     return [
+        family("kafka_consumergroup_members", "Members of a group.", lambda group: group.members),
         family(
             "ottla_consumergroup_ready",
             "Jobs that wait for a worker.",
@@ -128,6 +109,16 @@ def _queues(groups: Sequence[CoordinatedGroup]) -> list[Family]:
             "ottla_consumergroup_oldest_job_age_seconds",
             "The time since the oldest unfinished job was published; 0 if there is none.",
             lambda group: group.queue.oldest_job_s if group.queue else None,
+        ),
+        family(
+            "ottla_consumergroup_outage",
+            "1 if the handlers of a group fail for many keys, so that they pause.",
+            lambda group: int(group.is_outage),
+        ),
+        family(
+            "ottla_consumergroup_records_without_commit",
+            "Records in assigned partitions in which a group has never committed, so that its lag there is unknown.",
+            lambda group: sum(group.uncommitted.values()),
         ),
     ]
 
@@ -175,6 +166,11 @@ async def _by_partition(facts: ClusterFacts) -> list[Family]:
         (labels(topic=topic.name, partition=number), facts.offsets.get((topic.name, number)), partition)
         async for topic, number, partition in in_slices(facts.image.partitions())
     ]
+
+    def family(name: str, meaning: str, value: Callable[[PartitionRegistration], int]) -> Family:
+        samples = (Sample(label_set, value(partition)) for label_set, _, partition in rows)
+        return Family(f"kafka_topic_partition_{name}", MetricKind.GAUGE, meaning, samples)
+
     return [
         Family(
             "kafka_topic_partition_current_offset",
@@ -188,16 +184,15 @@ async def _by_partition(facts: ClusterFacts) -> list[Family]:
             "The first available offset of a partition.",
             (Sample(label_set, offsets.log_start) for label_set, offsets, _ in rows if offsets),
         ),
-        *(
-            Family(f"kafka_topic_partition_{name}", MetricKind.GAUGE, meaning, _samples(rows, value))
-            for name, meaning, value in (
-                ("leader", "The leader of a partition, -1 if there is none.", _leader),
-                ("replicas", "Replicas of a partition.", _replicas),
-                ("in_sync_replica", "Replicas of a partition that are in sync.", _in_sync),
-                ("leader_is_preferred", "1 if the preferred replica leads.", _is_preferred),
-                ("under_replicated_partition", "1 if a replica is not in sync.", _is_behind),
-            )
+        family("leader", "The leader of a partition, -1 if there is none.", lambda partition: partition.leader),
+        family("replicas", "Replicas of a partition.", lambda partition: len(partition.replicas)),
+        family("in_sync_replica", "Replicas of a partition that are in sync.", lambda partition: len(partition.isr)),
+        family(
+            "leader_is_preferred",
+            "1 if the preferred replica leads.",
+            lambda partition: int(partition.leader == partition.preferred_leader),
         ),
+        family("under_replicated_partition", "1 if a replica is not in sync.", _is_behind),
     ]
 
 
@@ -220,34 +215,10 @@ async def _by_topic(facts: ClusterFacts) -> list[Family]:
             )
             for name, values in (("current", newest), ("oldest", oldest))
         ),
-        single_series(
-            "kafka_topic_partition_under_replicated_partition",
-            MetricKind.GAUGE,
-            "Partitions with a replica that is not in sync.",
-            behind,
+        gauge(
+            "kafka_topic_partition_under_replicated_partition", "Partitions with a replica that is not in sync.", behind
         ),
     ]
-
-
-def _samples(rows: Sequence[_Row], value: Callable[[PartitionRegistration], int]) -> Iterator[Sample]:
-    for label_set, _, partition in rows:
-        yield Sample(label_set, value(partition))
-
-
-def _leader(partition: PartitionRegistration) -> int:
-    return partition.leader
-
-
-def _replicas(partition: PartitionRegistration) -> int:
-    return len(partition.replicas)
-
-
-def _in_sync(partition: PartitionRegistration) -> int:
-    return len(partition.isr)
-
-
-def _is_preferred(partition: PartitionRegistration) -> int:
-    return int(partition.leader == partition.preferred_leader)
 
 
 def _is_behind(partition: PartitionRegistration) -> int:

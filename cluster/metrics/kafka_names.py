@@ -17,7 +17,7 @@ from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 from ottla.cluster.metrics.tls_names import tls_families
 from ottla.common.clock import wall_ms
 from ottla.common.disk_space import largest_topics
-from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, single_series
+from ottla.common.prometheus import Family, MetricKind, Sample, counter, gauge, histogram, labels, single_series
 from ottla.kraft.raft.ready import Role
 
 QUANTILES = (0.5, 0.95, 0.99, 0.999)
@@ -75,7 +75,7 @@ async def _disk_use(replicas: Sequence[ReplicaFacts]) -> list[Family]:
         if replica.grows_without_limit:
             without_retention[replica.topic] += replica.size_bytes
     return [
-        _gauge("ottla_disk_logs_bytes", "Disk space used by the node's replicas.", logs_bytes),
+        gauge("ottla_disk_logs_bytes", "Disk space used by the node's replicas.", logs_bytes),
         Family(
             "ottla_topic_without_retention_bytes",
             MetricKind.GAUGE,
@@ -85,19 +85,15 @@ async def _disk_use(replicas: Sequence[ReplicaFacts]) -> list[Family]:
     ]
 
 
-def _gauge(name: str, meaning: str, value: float) -> Family:
-    return single_series(name, MetricKind.GAUGE, meaning, value)
-
-
 def _process(facts: NodeSnapshot) -> Iterator[Family]:
     process = facts.process
-    yield single_series("process_cpu_seconds_total", MetricKind.COUNTER, "CPU time.", process.cpu_s)
-    yield _gauge("process_resident_memory_bytes", "Memory of the process.", process.memory_bytes)
-    yield _gauge("process_open_fds", "Open files and connections.", process.open_files)
-    yield _gauge("process_max_fds", "The limit of open files.", process.max_files)
-    yield _gauge("process_start_time_seconds", "Start time, in seconds since the Unix epoch.", process.started_s)
-    yield _gauge("ottla_ready", "1 while the node serves clients, as /readyz says.", int(facts.ready))
-    yield _gauge(
+    yield counter("process_cpu_seconds_total", "CPU time.", process.cpu_s)
+    yield gauge("process_resident_memory_bytes", "Memory of the process.", process.memory_bytes)
+    yield gauge("process_open_fds", "Open files and connections.", process.open_files)
+    yield gauge("process_max_fds", "The limit of open files.", process.max_files)
+    yield gauge("process_start_time_seconds", "Start time, in seconds since the Unix epoch.", process.started_s)
+    yield gauge("ottla_ready", "1 while the node serves clients, as /readyz says.", int(facts.ready))
+    yield gauge(
         "ottla_clock_offset_seconds",
         "How far this node's clock is ahead of the other nodes' clocks; 0 within a minute.",
         facts.clock_off_s,
@@ -113,30 +109,25 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
             )
         ],
     )
-    yield _gauge("ottla_disk_free_bytes", "Free space on the data directory's disk.", facts.disk_free_bytes)
-    yield _gauge("ottla_disk_size_bytes", "Size of the data directory's disk.", facts.disk_total_bytes)
+    yield gauge("ottla_disk_free_bytes", "Free space on the data directory's disk.", facts.disk_free_bytes)
+    yield gauge("ottla_disk_size_bytes", "Size of the data directory's disk.", facts.disk_total_bytes)
     count, size_bytes = facts.stray_logs
-    yield _gauge("ottla_stray_logs", "Logs set aside: unknown to the metadata, or truncated records.", count)
-    yield _gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)
+    yield gauge("ottla_stray_logs", "Logs set aside: unknown to the metadata, or truncated records.", count)
+    yield gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)
     damaged, repaired, scrubbed_bytes, completed_ms = facts.repair
-    yield _gauge("ottla_damaged_replicas", "Replicas with damage that is not repaired yet.", damaged)
-    yield single_series(
-        "ottla_repaired_segments_total", MetricKind.COUNTER, "Segments that a repair has replaced.", repaired
-    )
-    yield single_series(
-        "ottla_scrub_read_bytes_total", MetricKind.COUNTER, "Bytes that scrubs have read.", scrubbed_bytes
-    )
-    yield _gauge("ottla_scrub_completed_timestamp_seconds", "The end of the last scrub, or 0.", completed_ms / 1000)
+    yield gauge("ottla_damaged_replicas", "Replicas with damage that is not repaired yet.", damaged)
+    yield counter("ottla_repaired_segments_total", "Segments that a repair has replaced.", repaired)
+    yield counter("ottla_scrub_read_bytes_total", "Bytes that scrubs have read.", scrubbed_bytes)
+    yield gauge("ottla_scrub_completed_timestamp_seconds", "The end of the last scrub, or 0.", completed_ms / 1000)
     for name, meaning, value in (
         ("expired_records", "Records that Consume and Pull did not deliver after their ttl.", facts.expired_records),
         ("hot_keys", "Warnings that one key fills the read-ahead of Consume or Pull.", facts.hot_keys),
     ):
-        yield single_series(f"ottla_consume_{name}_total", MetricKind.COUNTER, meaning, value)
-    yield _gauge("ottla_open_readers", "Read calls that this node serves, over gRPC and HTTP.", facts.open_readers)
-    yield _gauge("ottla_share_sessions", "Share consumers that fetch from this node.", facts.share_sessions)
-    yield single_series(
+        yield counter(f"ottla_consume_{name}_total", meaning, value)
+    yield gauge("ottla_open_readers", "Read calls that this node serves, over gRPC and HTTP.", facts.open_readers)
+    yield gauge("ottla_share_sessions", "Share consumers that fetch from this node.", facts.share_sessions)
+    yield counter(
         "ottla_share_over_delivery_limit_total",
-        MetricKind.COUNTER,
         "Records that share groups have given up at their delivery limit.",
         facts.over_delivery_limit,
     )
@@ -158,26 +149,26 @@ def _refused_calls(facts: NodeSnapshot) -> Family:
 
 def _broker(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
     counts, prefix = facts.counts, "kafka_server_replicamanager"
-    yield _gauge(f"{prefix}_leadercount", "Partitions that this node leads.", counts.led)
-    yield _gauge(f"{prefix}_partitioncount", "Replicas of this node.", len(facts.replicas))
-    yield _gauge(f"{prefix}_underreplicatedpartitions", "Led partitions with lagging replicas.", counts.behind)
-    yield _gauge(
+    yield gauge(f"{prefix}_leadercount", "Partitions that this node leads.", counts.led)
+    yield gauge(f"{prefix}_partitioncount", "Replicas of this node.", len(facts.replicas))
+    yield gauge(f"{prefix}_underreplicatedpartitions", "Led partitions with lagging replicas.", counts.behind)
+    yield gauge(
         f"{prefix}_underminisrpartitioncount",
         "Led partitions below min.insync.replicas: acks=all is refused.",
         counts.under_min,
     )
-    yield _gauge(f"{prefix}_atminisrpartitioncount", "Led partitions with exactly min.insync.replicas.", counts.at_min)
-    yield _gauge(f"{prefix}_offlinereplicacount", "Replicas whose log has failed here.", counts.offline)
-    yield _gauge("kafka_log_logmanager_offlinelogdirectorycount", "1 if a log failed here.", int(counts.offline > 0))
+    yield gauge(f"{prefix}_atminisrpartitioncount", "Led partitions with exactly min.insync.replicas.", counts.at_min)
+    yield gauge(f"{prefix}_offlinereplicacount", "Replicas whose log has failed here.", counts.offline)
+    yield gauge("kafka_log_logmanager_offlinelogdirectorycount", "1 if a log failed here.", int(counts.offline > 0))
     for name, value in (("isrshrinks", facts.isr_changes.shrinks), ("isrexpands", facts.isr_changes.expands)):
         meaning = "Replicas that left or joined an ISR."
         yield single_series(f"{prefix}_{name}{spelling.meter}", spelling.meter_kind, meaning, value)
-    yield _gauge("kafka_server_kafkaserver_brokerstate", "3 while the node serves clients.", 3 if facts.ready else 2)
+    yield gauge("kafka_server_kafkaserver_brokerstate", "3 while the node serves clients.", 3 if facts.ready else 2)
     for bean in (
         "kafka_network_socketserver_networkprocessoravgidle",
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle",
     ):
-        yield _gauge(f"{bean}{spelling.percent}", "Share of time that the event loop is idle.", facts.idle)
+        yield gauge(f"{bean}{spelling.percent}", "Share of time that the event loop is idle.", facts.idle)
     yield Family(
         "kafka_server_socket_server_metrics_connection_count",
         MetricKind.ANY,
@@ -188,16 +179,16 @@ def _broker(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
 
 def _transactions(facts: NodeSnapshot) -> Iterator[Family]:
     counts = facts.transactions
-    yield _gauge("ottla_transactions_open", "Open transactions that this node coordinates.", counts.open)
-    yield _gauge("ottla_transactions_oldest_age_seconds", "The age of the oldest open transaction.", counts.oldest_s)
+    yield gauge("ottla_transactions_open", "Open transactions that this node coordinates.", counts.open)
+    yield gauge("ottla_transactions_oldest_age_seconds", "The age of the oldest open transaction.", counts.oldest_s)
     for name, meaning, value in (
         ("committed", "Committed transactions.", counts.commits),
         ("aborted", "Aborted transactions, for any reason.", counts.aborts),
         ("timed_out", "Transactions that were aborted at their timeout.", counts.timeouts),
         ("refused", "Requests that were refused because their coordinator was full.", counts.refusals),
     ):
-        yield single_series(f"ottla_transactions_{name}_total", MetricKind.COUNTER, meaning, value)
-    yield _gauge(
+        yield counter(f"ottla_transactions_{name}_total", meaning, value)
+    yield gauge(
         "kafka_server_replicamanager_partitionswithlatetransactionscount",
         "Led partitions with a transaction that should have timed out five minutes ago.",
         counts.late_partitions,
@@ -217,7 +208,7 @@ def _cluster(facts: NodeSnapshot) -> Iterator[Family]:
         ("under_min_isr_partitions", "Partitions below min.insync.replicas: acks=all is refused.", counts.under_min),
         ("unwritable_partitions", "Partitions in which acks=all fails; all of them without a controller.", unwritable),
     ):
-        yield _gauge(f"ottla_cluster_{name}", meaning, value)
+        yield gauge(f"ottla_cluster_{name}", meaning, value)
 
 
 def _controller(facts: NodeSnapshot) -> Iterator[Family]:
@@ -238,10 +229,9 @@ def _controller(facts: NodeSnapshot) -> Iterator[Family]:
         ),
         ("metadataerrorcount", "Metadata that could not be applied.", METADATA_ERRORS),
     ):
-        yield _gauge(f"{prefix}_{name}", meaning, value)
-    yield single_series(
+        yield gauge(f"{prefix}_{name}", meaning, value)
+    yield counter(
         "kafka_controller_controllerstats_uncleanleaderelections_total",
-        MetricKind.COUNTER,
         "Elections that may have lost records since the cluster was created; the same on all nodes.",
         facts.image.unclean_elections,
     )
@@ -250,20 +240,20 @@ def _controller(facts: NodeSnapshot) -> Iterator[Family]:
 def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
     status, commits = facts.quorum.status, facts.quorum.commits
     leader = -1 if status.leader_id is None else status.leader_id
-    yield _gauge(f"{prefix}_current_leader", "The leader of the metadata quorum, -1 if unknown.", leader)
-    yield _gauge(f"{prefix}_current_epoch", "The term of the metadata quorum.", status.term)
-    yield _gauge(f"{prefix}_high_watermark", "The commit index of the metadata log.", status.commit_index)
-    yield _gauge(f"{prefix}_log_end_offset", "The last index of this node's metadata log.", status.last_index)
+    yield gauge(f"{prefix}_current_leader", "The leader of the metadata quorum, -1 if unknown.", leader)
+    yield gauge(f"{prefix}_current_epoch", "The term of the metadata quorum.", status.term)
+    yield gauge(f"{prefix}_high_watermark", "The commit index of the metadata log.", status.commit_index)
+    yield gauge(f"{prefix}_log_end_offset", "The last index of this node's metadata log.", status.last_index)
     average_ms = commits.total_ns / max(commits.count, 1) / 1e6
     meaning = "Milliseconds until metadata is committed, at the active controller."
-    yield _gauge(f"{prefix}_commit_latency_avg", meaning, average_ms)
+    yield gauge(f"{prefix}_commit_latency_avg", meaning, average_ms)
     leads = status.role is Role.LEADER
     for name, counts in (("append", leads), ("fetch", not leads)):
         meaning = "Metadata entries per second, on the leader (append) and on other nodes (fetch)."
-        yield _gauge(f"{prefix}_{name}_records_rate", meaning, facts.quorum.records_s * counts)
+        yield gauge(f"{prefix}_{name}_records_rate", meaning, facts.quorum.records_s * counts)
     for name, count in (("incoming", facts.quorum.received_bytes), ("outgoing", facts.quorum.sent_bytes)):
         channel = f"kafka_server_raftchannelmetrics_{name}_byte_total"
-        yield single_series(channel, MetricKind.COUNTER, "Bytes exchanged between quorum members.", count)
+        yield counter(channel, "Bytes exchanged between quorum members.", count)
     state = {Role.LEADER: "leader", Role.FOLLOWER: "follower"}.get(status.role, "candidate")
     if facts.node_id not in {member.node_id for member in status.members if member.voter}:
         state = "observer"
@@ -275,7 +265,7 @@ def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
     )
     prefix = "kafka_server_brokermetadatametrics"
     offset = facts.image.offset
-    yield _gauge(f"{prefix}_last_applied_record_offset", "The metadata offset applied on this node.", offset)
+    yield gauge(f"{prefix}_last_applied_record_offset", "The metadata offset applied on this node.", offset)
     for name in ("metadata_load_error", "metadata_apply_error"):
         meaning = "Metadata that could not be applied."
         yield single_series(f"{prefix}_{name}_count", MetricKind.ANY, meaning, METADATA_ERRORS)
@@ -288,18 +278,9 @@ def _requests(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]
         "Time from a write request to its acknowledgement, without the requests that have failed.",
         [("", facts.writes)],
     )
-    yield Family(
-        f"{prefix}_requests{spelling.meter}",
-        spelling.meter_kind,
-        "Answered requests.",
-        [Sample(labels(request=name), durations.count) for name, durations in facts.requests.items()],
-    )
-    yield Family(
-        f"{prefix}_totaltimems_count",
-        MetricKind.ANY,
-        "Answered requests, next to the quantiles.",
-        [Sample(labels(request=name), durations.count) for name, durations in facts.requests.items()],
-    )
+    counts = [Sample(labels(request=name), durations.count) for name, durations in facts.requests.items()]
+    yield Family(f"{prefix}_requests{spelling.meter}", spelling.meter_kind, "Answered requests.", counts)
+    yield Family(f"{prefix}_totaltimems_count", MetricKind.ANY, "Answered requests, next to the quantiles.", counts)
     yield Family(
         f"{prefix}_totaltimems",
         MetricKind.ANY,
@@ -328,73 +309,29 @@ async def _replicas(replicas: Sequence[ReplicaFacts]) -> list[Family]:
     rows = [
         (labels(topic=replica.topic, partition=replica.partition), replica) async for replica in in_slices(replicas)
     ]
+
+    def of_replicas(name: str, meaning: str, value: Callable[[ReplicaFacts], int]) -> Family:
+        samples = (Sample(label_set, value(replica)) for label_set, replica in rows)
+        return Family(f"kafka_log_log_{name}", MetricKind.GAUGE, meaning, samples)
+
+    def of_led(
+        name: str, meaning: str, value: Callable[[ReplicaFacts], int], kind: MetricKind = MetricKind.GAUGE
+    ) -> Family:
+        samples = (Sample(label_set, int(value(replica))) for label_set, replica in rows if replica.leads)
+        return Family(f"kafka_cluster_partition_{name}", kind, meaning, samples)
+
     return [
-        Family(f"kafka_{name}", kind, meaning, _values(rows, value, led_only=led_only))
-        for name, kind, meaning, value, led_only in (
-            ("log_log_size", MetricKind.GAUGE, "Bytes of a replica.", _size, False),
-            ("log_log_logstartoffset", MetricKind.GAUGE, "The log start offset of a replica.", _start, False),
-            ("log_log_logendoffset", MetricKind.GAUGE, "The log end offset of a replica.", _end, False),
-            ("cluster_partition_replicascount", MetricKind.ANY, "Replicas of a partition.", _replica_count, True),
-            ("cluster_partition_insyncreplicascount", MetricKind.ANY, "In-sync replicas.", _synced, True),
-            ("cluster_partition_underreplicated", MetricKind.GAUGE, "1 if a replica is not in sync.", _behind, True),
-            ("cluster_partition_underminisr", MetricKind.GAUGE, "1 if acks=all is refused.", _under_min_isr, True),
-            (
-                "cluster_partition_atminisr",
-                MetricKind.GAUGE,
-                "1 if in sync with exactly the minimum.",
-                _at_min_isr,
-                True,
-            ),
-            (
-                "cluster_partition_laststableoffsetlag",
-                MetricKind.GAUGE,
-                "Offsets that read_committed consumers cannot read yet.",
-                _last_stable_offset_lag,
-                True,
-            ),
-        )
+        of_replicas("size", "Bytes of a replica.", lambda replica: replica.size_bytes),
+        of_replicas("logstartoffset", "The log start offset of a replica.", lambda replica: replica.log_start),
+        of_replicas("logendoffset", "The log end offset of a replica.", lambda replica: replica.log_end),
+        of_led("replicascount", "Replicas of a partition.", lambda led: led.replicas, MetricKind.ANY),
+        of_led("insyncreplicascount", "In-sync replicas.", lambda led: led.in_sync, MetricKind.ANY),
+        of_led("underreplicated", "1 if a replica is not in sync.", lambda led: led.in_sync < led.replicas),
+        of_led("underminisr", "1 if acks=all is refused.", lambda led: led.in_sync < led.min_in_sync),
+        of_led("atminisr", "1 if in sync with exactly the minimum.", lambda led: led.in_sync == led.min_in_sync),
+        of_led(
+            "laststableoffsetlag",
+            "Offsets that read_committed consumers cannot read yet.",
+            lambda led: led.last_stable_offset_lag,
+        ),
     ]
-
-
-def _values(
-    rows: Sequence[tuple[str, ReplicaFacts]], value: Callable[[ReplicaFacts], int], *, led_only: bool
-) -> Iterator[Sample]:
-    for label_set, replica in rows:
-        if replica.leads or not led_only:
-            yield Sample(label_set, value(replica))
-
-
-def _last_stable_offset_lag(replica: ReplicaFacts) -> int:
-    return replica.last_stable_offset_lag
-
-
-def _size(replica: ReplicaFacts) -> int:
-    return replica.size_bytes
-
-
-def _start(replica: ReplicaFacts) -> int:
-    return replica.log_start
-
-
-def _end(replica: ReplicaFacts) -> int:
-    return replica.log_end
-
-
-def _replica_count(replica: ReplicaFacts) -> int:
-    return replica.replicas
-
-
-def _synced(replica: ReplicaFacts) -> int:
-    return replica.in_sync
-
-
-def _behind(replica: ReplicaFacts) -> int:
-    return int(replica.in_sync < replica.replicas)
-
-
-def _under_min_isr(replica: ReplicaFacts) -> int:
-    return int(replica.in_sync < replica.min_in_sync)
-
-
-def _at_min_isr(replica: ReplicaFacts) -> int:
-    return int(replica.in_sync == replica.min_in_sync)

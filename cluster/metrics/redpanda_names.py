@@ -11,7 +11,7 @@ from importlib.metadata import version
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, total_lag
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
-from ottla.common.prometheus import Family, MetricKind, Sample, escaped, histogram, labels, single_series
+from ottla.common.prometheus import Family, MetricKind, Sample, counter, escaped, gauge, histogram, labels
 
 REQUESTS = {"Produce": "produce", "FetchConsumer": "consume"}
 VERSION = version("ottla")
@@ -39,7 +39,7 @@ def _cluster(node: NodeSnapshot) -> Iterator[Family]:
         ("partitions", "Partitions.", counts.partitions),
         ("unavailable_partitions", "Partitions without a leader.", counts.offline),
     ):
-        yield single_series(f"redpanda_cluster_{name}", MetricKind.GAUGE, meaning, value)
+        yield gauge(f"redpanda_cluster_{name}", meaning, value)
 
 
 def _process(node: NodeSnapshot) -> Iterator[Family]:
@@ -48,10 +48,9 @@ def _process(node: NodeSnapshot) -> Iterator[Family]:
         ("storage_disk_total_bytes", "Size of the data directory's disk.", node.disk_total_bytes),
         ("rpc_active_connections", "Client connections.", sum(node.connections.values())),
     ):
-        yield single_series(f"redpanda_{name}", MetricKind.GAUGE, meaning, value)
+        yield gauge(f"redpanda_{name}", meaning, value)
     uptime_s = max(time.time_ns() / 1e9 - node.process.started_s, 0.0)
-    name, meaning = "redpanda_application_uptime_seconds_total", "Seconds since the process started."
-    yield single_series(name, MetricKind.COUNTER, meaning, uptime_s)
+    yield counter("redpanda_application_uptime_seconds_total", "Seconds since the process started.", uptime_s)
     build = [Sample(labels(redpanda_version=VERSION), 1)]
     yield Family("redpanda_application_build", MetricKind.ANY, "The release of this node.", build)
 

@@ -1,25 +1,16 @@
 """The pages that Prometheus scrapes."""
 
 import asyncio
-from typing import Protocol
 
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, json, refusal
 from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.metrics import exporter_names, kafka_names, redpanda_names
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.node.node_survey import FRESH_S, NodeSurvey
-from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, render
+from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, MetricFamilies, render
 from ottla.kraft.metadata_cache import Metadata
 
 SPELLINGS = {"strimzi": kafka_names.STRIMZI, "confluent": kafka_names.CONFLUENT}
-
-
-class MetricNames(Protocol):
-    """Names metrics the way one kind of dashboard expects."""
-
-    async def families(self, query: str) -> list[Family]:
-        """Return all metric families with their current values."""
-        ...
 
 
 class NodeMetrics:
@@ -94,7 +85,7 @@ class MetricsPage:
     than a few.
     """
 
-    def __init__(self, names: MetricNames, shared_labels: str = "") -> None:
+    def __init__(self, names: MetricFamilies, shared_labels: str = "") -> None:
         self._shared_labels = shared_labels
         self._names = names
         self._render_lock = asyncio.Lock()

@@ -17,12 +17,13 @@ from ottla.cluster.node.node_events import NodeEvents
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.endpoints import listeners
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.common.prometheus import MetricFamilies
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from ottla.cluster.console.history.node_observer import NodeObserver
-    from ottla.cluster.console.history.observed_node import ConnectedClients, MetricFamilies
+    from ottla.cluster.console.history.observed_node import ConnectedClients
     from ottla.cluster.console.site.api import ConsoleApi
     from ottla.cluster.console.site.pages import ConsolePages
     from ottla.cluster.console.site.shared_sessions import SharedSessions
@@ -57,7 +58,7 @@ class NodeConsole:
 
             self._sessions = SharedSessions(broker.rpc, broker.metadata, broker.clock)
 
-    def observe_node(self, broker: Broker, kafka: "Sequence[ConnectedClients]", metrics: "MetricFamilies") -> None:
+    def observe_node(self, broker: Broker, kafka: "Sequence[ConnectedClients]", metrics: MetricFamilies) -> None:
         """Create the sampler, if the console is enabled."""
         if self._config.console_enable:
             from ottla.cluster.node.node_sampling import observe_broker

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 
 from ottla.cluster.console.history.node_observer import NodeObserver
-from ottla.cluster.console.history.observed_node import ConnectedClients, MetricFamilies, ObservedNode
+from ottla.cluster.console.history.observed_node import ConnectedClients, ObservedNode
 from ottla.cluster.node.broker import Broker
+from ottla.common.prometheus import MetricFamilies
 
 
 def observe_broker(broker: Broker, listeners: Sequence[ConnectedClients], metrics: MetricFamilies) -> NodeObserver:

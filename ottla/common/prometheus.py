@@ -6,7 +6,7 @@ Formats: Prometheus text 0.0.4 and OpenMetrics 1.0.0.
 import asyncio
 from collections.abc import Iterable, Iterator
 from enum import Enum
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from ottla.common.histogram import Durations
 
@@ -49,6 +49,14 @@ class Family(NamedTuple):
     samples: Iterable[Sample]
 
 
+class MetricFamilies(Protocol):
+    """Provides metrics under the names that one kind of dashboard expects."""
+
+    async def families(self, query: str, /) -> list[Family]:
+        """Return all metric families with their current values."""
+        ...
+
+
 def labels(**values: object) -> str:
     """Return `{a="1",b="2"}` with escaped values."""
     return "{" + ",".join(f'{name}="{escaped(str(value))}"' for name, value in values.items()) + "}"
@@ -62,6 +70,16 @@ def escaped(value: str) -> str:
 def single_series(name: str, kind: MetricKind, meaning: str, value: float) -> Family:
     """Return a family with a single series."""
     return Family(name, kind, meaning, (Sample("", value),))
+
+
+def gauge(name: str, meaning: str, value: float) -> Family:
+    """Return a gauge with a single series."""
+    return single_series(name, MetricKind.GAUGE, meaning, value)
+
+
+def counter(name: str, meaning: str, value: float) -> Family:
+    """Return a counter with a single series."""
+    return single_series(name, MetricKind.COUNTER, meaning, value)
 
 
 def histogram(name: str, meaning: str, rows: list[tuple[str, Durations]], last: int = LAST_BUCKET) -> Family:

@@ -16,7 +16,7 @@ from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.common.prometheus import Family
+from ottla.common.prometheus import MetricFamilies
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.disk import Disk
@@ -32,14 +32,6 @@ class ConnectedClients(Protocol):
 
     def list_clients(self) -> Iterable[tuple[Caller, str]]:
         """Return the caller and the software of each connection. Connections may change during the iteration."""
-        ...
-
-
-class MetricFamilies(Protocol):
-    """Provides the metrics of this node."""
-
-    async def families(self, query: str, /) -> list[Family]:
-        """Return all metrics with their current values."""
         ...
 
 
