@@ -51,6 +51,16 @@ async def collect_in_pieces(items: Iterable[T], yield_budget: YieldBudget | None
     return tuple(collected)
 
 
+async def group_in_pieces(pairs: Iterable[tuple[T, U]], yield_budget: YieldBudget | None = None) -> dict[T, list[U]]:
+    """Return the values of each key, under the conditions of `collect_in_pieces`."""
+    yield_budget = yield_budget or YieldBudget()
+    groups: dict[T, list[U]] = {}
+    for key, value in pairs:
+        await yield_budget.pause()
+        groups.setdefault(key, []).append(value)
+    return groups
+
+
 async def sort_in_pieces(items: Iterable[str]) -> Iterator[str]:
     """Sort the items in pieces: sorted runs are merged lazily, since the caller may not need all items."""
     unsorted = list(items)

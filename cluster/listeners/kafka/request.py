@@ -10,6 +10,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import Refusal
 from ottla.records.buffer import Buffer
 from ottla.wire.codec import decode, encode
 from ottla.wire.headers import RequestHeader, response_header
@@ -137,6 +138,8 @@ def encode_response(response: Response, header: RequestHeader) -> Buffer:
     return head + encode(response, header.api_version, flexible)
 
 
-def error_fields(error: OttlaError | None) -> dict[str, Any]:
+def error_fields(error: OttlaError | Refusal | None) -> dict[str, Any]:
     """Return the two fields with which most responses and their items report an error."""
-    return {} if error is None else {"error_code": error.code, "error_message": str(error)}
+    if error is None:
+        return {}
+    return {"error_code": error.code, "error_message": error.message if isinstance(error, Refusal) else str(error)}

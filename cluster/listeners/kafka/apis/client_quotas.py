@@ -1,9 +1,9 @@
 """DescribeClientQuotas and AlterClientQuotas (KIP-546)."""
 
 from ottla.cluster.event_loop.yield_budget import clear_in_pieces, map_in_pieces
-from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.services.client_quotas import KINDS, ClientQuotaService, QuotaFilter
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import QuotaPart
 from ottla.kraft.metadata.requests import QuotaAlteration
@@ -68,8 +68,7 @@ def _alteration(entry: alter.EntryData) -> QuotaAlteration:
 def _altered(outcome: tuple[alter.EntryData, Refusal | None]) -> alter.ResponseEntryData:
     entry, refusal = outcome
     return alter.ResponseEntryData(
-        error_code=ErrorCode.NONE if refusal is None else refusal.code,
-        error_message=None if refusal is None else refusal.message,
+        **error_fields(refusal),
         entity=tuple(
             alter.ResponseEntityData(entity_type=part.entity_type, entity_name=part.entity_name)
             for part in entry.entity

@@ -8,8 +8,7 @@ from typing import TypeVar
 from ottla.cluster.counters import BELOW_ACKS_ALL_KEY, TrafficCounters
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.apis.config_entries import LONG, STATIC_SOURCE, STRING, is_known, shown
-from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.security.caller import Caller
+from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY
@@ -167,36 +166,18 @@ class KafkaConfigs:
         """Change one resource after the other, and return a response for each."""
         responses = []
         yield_budget = YieldBudget()
-        for resource, change in changes:
+        for resource, make_change in changes:
             await yield_budget.pause()
-            refusal = await self._alter(
-                client.caller, resource.resource_type, resource.resource_name, validate_only, change
-            )
-            responses.append(
-                response_type(
-                    resource_type=resource.resource_type,
-                    resource_name=resource.resource_name,
-                    error_code=ErrorCode.NONE if refusal is None else refusal.code,
-                    error_message=None if refusal is None else refusal.message,
-                )
-            )
+            kind, name = resource.resource_type, resource.resource_name
+            try:
+                request = AlterConfigs(changes=(make_change(_resource(kind, name)),), validate_only=validate_only)
+                reply = await self._admin.change(client.caller, request, CHANGE_TIMEOUT_S)
+                assert isinstance(reply, ConfigsAltered), reply
+                refusal = reply.changes[0].refusal
+            except OttlaError as error:
+                refusal = Refusal.of(error)
+            responses.append(response_type(resource_type=kind, resource_name=name, **error_fields(refusal)))
         return tuple(responses)
-
-    async def _alter(
-        self,
-        caller: Caller,
-        resource_type: int,
-        name: str,
-        validate_only: bool,
-        change: Callable[[ConfigResource], ConfigChange],
-    ) -> Refusal | None:
-        try:
-            request = AlterConfigs(changes=(change(_resource(resource_type, name)),), validate_only=validate_only)
-            reply = await self._admin.change(caller, request, CHANGE_TIMEOUT_S)
-        except OttlaError as error:
-            return Refusal.of(error)
-        assert isinstance(reply, ConfigsAltered), reply
-        return reply.changes[0].refusal
 
     async def list_resources(self, client: Client, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse:
         """Answer ListConfigResources (KIP-1142). Its first version only lists client metrics subscriptions."""

@@ -1,5 +1,7 @@
 """Group administration over the Kafka protocol: finds, describes, lists and deletes groups."""
 
+from functools import partial
+
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.errors import GroupIdNotFoundError
@@ -7,14 +9,12 @@ from ottla.cluster.groups.kind import GroupView
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint
 from ottla.cluster.listeners.kafka.classic_descriptions import as_classic_group
 from ottla.cluster.listeners.kafka.group_versions import GROUP_KEY, MANY_KEYS, TRANSACTION_KEY
-from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.listeners.kafka.transaction_versions import known_code
+from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService
 from ottla.cluster.transactions.service import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.wire.api_keys import ApiKey
 from ottla.wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.describe_groups import (
     DescribedGroup,
@@ -67,21 +67,17 @@ class KafkaGroupAdmin:
         )
 
     async def _find(self, client: Client, key: str, request: FindCoordinatorRequest) -> Coordinator:
-        failure = Coordinator(key=key, node_id=-1, port=-1)
+        failure = partial(Coordinator, key=key, node_id=-1, port=-1)
         if request.key_type not in self._locators:
-            failure.error_code = ErrorCode.INVALID_REQUEST
-            return failure
+            return failure(error_code=ErrorCode.INVALID_REQUEST)
         try:
             node_id = await self._locators[request.key_type].coordinator(client.caller, key)
         except OttlaError as error:
-            failure.error_code = known_code(error.code, ApiKey.FIND_COORDINATOR, client.api_version)
-            failure.error_message = str(error)
-            return failure
+            return failure(**error_fields(error))
         endpoint = kafka_endpoint(self._metadata.image, node_id, client.caller.listener)
         if endpoint is None:
-            failure.error_code = ErrorCode.COORDINATOR_NOT_AVAILABLE
-            failure.error_message = f"node {node_id} has no Kafka listener"
-            return failure
+            message = f"node {node_id} has no Kafka listener"
+            return failure(error_code=ErrorCode.COORDINATOR_NOT_AVAILABLE, error_message=message)
         return Coordinator(key=key, node_id=node_id, host=endpoint.host, port=endpoint.port)
 
     async def describe(self, client: Client, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
@@ -100,8 +96,7 @@ class KafkaGroupAdmin:
                 if client.api_version >= NOT_FOUND_IS_AN_ERROR:
                     group.error_code, group.error_message = error.code, str(error)
             except OttlaError as error:
-                group = DescribedGroup(group_id=group_id, error_code=error.code)
-                group.error_message = str(error)
+                group = DescribedGroup(group_id=group_id, **error_fields(error))
             if request.include_authorized_operations and not group.error_code:
                 group.authorized_operations = GROUP_OPERATIONS
             groups.append(group)

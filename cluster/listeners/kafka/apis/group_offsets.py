@@ -1,11 +1,13 @@
 """Committed offsets over the Kafka protocol. Requests have topic names, or topic ids since version 10 (KIP-848)."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
+from functools import partial
 from uuid import UUID
 
-from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, group_in_pieces
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.listeners.kafka.group_versions import GROUP_ERROR_FROM, MANY_GROUPS, TOPIC_IDS
+from ottla.cluster.listeners.kafka.guards.offsets import refused_commit, refused_fetch
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.groups import UNSTABLE_OFFSET, GroupService
@@ -15,7 +17,6 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestTopic,
     OffsetCommitResponse,
-    OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 )
 from ottla.wire.messages.offset_delete import (
@@ -27,7 +28,6 @@ from ottla.wire.messages.offset_delete import (
 from ottla.wire.messages.offset_fetch import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
-    OffsetFetchRequestTopics,
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
     OffsetFetchResponsePartition,
@@ -69,21 +69,8 @@ class KafkaGroupOffsets:
             if name is not None:
                 topic.name = name
                 known.append(topic)
-                continue
-            unknown.append(
-                OffsetCommitResponseTopic(
-                    topic_id=topic.topic_id,
-                    partitions=await collect_in_pieces(
-                        (
-                            OffsetCommitResponsePartition(
-                                partition_index=partition.partition_index, error_code=ErrorCode.UNKNOWN_TOPIC_ID
-                            )
-                            for partition in topic.partitions
-                        ),
-                        yield_budget,
-                    ),
-                )
-            )
+            else:
+                unknown.append(await refused_commit(topic, ErrorCode.UNKNOWN_TOPIC_ID, yield_budget))
         request.topics = tuple(known)
         response = await self._groups.commit(client.caller, request)
         response.topics += tuple(unknown)
@@ -155,7 +142,7 @@ class KafkaGroupOffsets:
                 await yield_budget.pause()
                 name = self._name(topic.topic_id) if by_id else topic.name
                 if name is None:
-                    unknown.append(await _unknown(topic, yield_budget))
+                    unknown.append(await refused_fetch(topic, ErrorCode.UNKNOWN_TOPIC_ID, yield_budget))
                     continue
                 ids[name] = topic.topic_id
                 requested += await collect_in_pieces(
@@ -208,14 +195,10 @@ class KafkaGroupOffsets:
             outcome = await self._groups.delete_offsets(client.caller, request.group_id, requested)
         except OttlaError as error:
             return OffsetDeleteResponse(error_code=error.code)
-        topics: dict[str, list[OffsetDeleteResponsePartition]] = {}
-        yield_budget = YieldBudget()
-        for key, refusal in outcome.items():
-            await yield_budget.pause()
-            code = ErrorCode.NONE if refusal is None else refusal.code
-            topics.setdefault(key.topic, []).append(
-                OffsetDeleteResponsePartition(partition_index=key.partition, error_code=code)
-            )
+        topics = await group_in_pieces(
+            (topic, OffsetDeleteResponsePartition(partition_index=index, error_code=refusal.code if refusal else 0))
+            for (topic, index), refusal in outcome.items()
+        )
         return OffsetDeleteResponse(
             topics=await collect_in_pieces(
                 OffsetDeleteResponseTopic(name=name, partitions=tuple(partitions))
@@ -235,32 +218,16 @@ def _by_topic(offsets: Mapping[OffsetPartition, CommittedOffset]) -> dict[str, l
     return topics
 
 
-async def _unknown(topic: OffsetFetchRequestTopics, yield_budget: YieldBudget) -> OffsetFetchResponseTopics:
-    partitions = (
-        OffsetFetchResponsePartitions(
-            partition_index=index, committed_offset=-1, metadata="", error_code=ErrorCode.UNKNOWN_TOPIC_ID
-        )
-        for index in topic.partition_indexes
-    )
-    return OffsetFetchResponseTopics(
-        topic_id=topic.topic_id, partitions=await collect_in_pieces(partitions, yield_budget)
-    )
-
-
 def _failed(request: OffsetFetchRequest, error: OttlaError, version: int) -> OffsetFetchResponse:
     """Return an error for the group. Version 1 has no field for it, so every partition has the error."""
     if version >= GROUP_ERROR_FROM:
         return OffsetFetchResponse(error_code=error.code)
+    refused = partial(OffsetFetchResponsePartition, committed_offset=-1, metadata="", error_code=error.code)
     return OffsetFetchResponse(
         topics=tuple(
-            OffsetFetchResponseTopic(name=topic.name, partitions=tuple(_refused(topic.partition_indexes, error)))
+            OffsetFetchResponseTopic(
+                name=topic.name, partitions=tuple(refused(partition_index=index) for index in topic.partition_indexes)
+            )
             for topic in request.topics or ()
         )
     )
-
-
-def _refused(indexes: Iterable[int], error: OttlaError) -> Iterable[OffsetFetchResponsePartition]:
-    for index in indexes:
-        yield OffsetFetchResponsePartition(
-            partition_index=index, committed_offset=-1, metadata="", error_code=error.code
-        )

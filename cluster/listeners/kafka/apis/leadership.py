@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
-from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
-from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, group_in_pieces
+from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.services.admin import AdminService
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
@@ -60,14 +60,10 @@ class KafkaLeadership:
         except OttlaError as error:
             return ElectLeadersResponse(error_code=error.code)
         assert isinstance(reply, LeadersElected), reply
-        topics: dict[str, list[PartitionResult]] = {}
-        yield_budget = YieldBudget()
-        for election in reply.partitions:
-            await yield_budget.pause()
-            code, message = _outcome(election.refusal)
-            topics.setdefault(election.topic, []).append(
-                PartitionResult(partition_id=election.partition, error_code=code, error_message=message)
-            )
+        topics = await group_in_pieces(
+            (election.topic, PartitionResult(partition_id=election.partition, **error_fields(election.refusal)))
+            for election in reply.partitions
+        )
         return ElectLeadersResponse(
             replica_election_results=await collect_in_pieces(
                 ReplicaElectionResult(topic=topic, partition_result=tuple(results)) for topic, results in topics.items()
@@ -99,9 +95,8 @@ class KafkaLeadership:
         topics: dict[str, list[ReassignablePartitionResponse]] = {}
         for result in chain(reply.partitions, refused):
             await yield_budget.pause()
-            code, message = _outcome(result.refusal)
             topics.setdefault(result.topic, []).append(
-                ReassignablePartitionResponse(partition_index=result.partition, error_code=code, error_message=message)
+                ReassignablePartitionResponse(partition_index=result.partition, **error_fields(result.refusal))
             )
         return AlterPartitionReassignmentsResponse(
             allow_replication_factor_change=request.allow_replication_factor_change,
@@ -153,7 +148,3 @@ class KafkaLeadership:
                 OngoingTopicReassignment(name=name, partitions=tuple(partitions)) for name, partitions in topics.items()
             )
         )
-
-
-def _outcome(refusal: Refusal | None) -> tuple[int, str | None]:
-    return (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)

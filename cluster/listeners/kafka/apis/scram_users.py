@@ -1,9 +1,9 @@
 """DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554)."""
 
 from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
-from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.services.scram_users import DescribedUser, RequestedCredential, ScramUserService
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.wire.codec import encoded
 from ottla.wire.messages import alter_user_scram_credentials as alter
@@ -46,11 +46,7 @@ class KafkaScramUsers:
             outcomes = dict.fromkeys((credential.user for credential in credentials), Refusal.of(error))
         return alter.AlterUserScramCredentialsResponse(
             results=await collect_in_pieces(
-                alter.AlterUserScramCredentialsResult(
-                    user=user,
-                    error_code=ErrorCode.NONE if refusal is None else refusal.code,
-                    error_message=None if refusal is None else refusal.message,
-                )
+                alter.AlterUserScramCredentialsResult(user=user, **error_fields(refusal))
                 for user, refusal in outcomes.items()
             )
         )
@@ -59,8 +55,7 @@ class KafkaScramUsers:
 def _described(user: DescribedUser) -> describe.DescribeUserScramCredentialsResult:
     return describe.DescribeUserScramCredentialsResult(
         user=user.name,
-        error_code=ErrorCode.NONE if user.error is None else user.error.code,
-        error_message=None if user.error is None else str(user.error),
+        **error_fields(user.error),
         credential_infos=tuple(
             describe.CredentialInfo(mechanism=mechanism, iterations=iterations)
             for mechanism, iterations in user.iterations.items()

@@ -6,17 +6,16 @@ from uuid import UUID
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, clear_in_pieces, collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.apis.config_entries import KAFKA_SOURCE
-from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.request import Client, error_fields
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError, shortened
-from ottla.kraft.metadata.errors import InvalidConfigError, Refusal
+from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.records import NIL_ID
 from ottla.kraft.metadata.replies import CreatedTopic, Reply, TopicsCreated, TopicsDeleted
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from ottla.wire.messages.create_partitions import (
     CreatePartitionsRequest,
     CreatePartitionsResponse,
-    CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 )
 from ottla.wire.messages.create_topics import (
@@ -82,19 +81,14 @@ class KafkaTopics:
         try:
             reply = await self._change(client, change, request.timeout_ms)
         except OttlaError as error:
-            return [
-                CreatableTopicResult(name=topic.name, error_code=error.code, error_message=str(error))
-                for topic in topics
-            ]
+            return [CreatableTopicResult(name=topic.name, **error_fields(error)) for topic in topics]
         assert isinstance(reply, TopicsCreated), reply
         outcomes = zip(change.topics, reply.topics, strict=True)
         return list(await collect_in_pieces(self._created(new, topic) for new, topic in outcomes))
 
     def _created(self, new: NewTopic, topic: CreatedTopic) -> CreatableTopicResult:
         if topic.refusal is not None:
-            return CreatableTopicResult(
-                name=topic.name, error_code=topic.refusal.code, error_message=topic.refusal.message
-            )
+            return CreatableTopicResult(name=topic.name, **error_fields(topic.refusal))
         return CreatableTopicResult(
             name=topic.name,
             topic_id=None if topic.topic_id == NIL_ID else topic.topic_id,
@@ -177,30 +171,18 @@ class KafkaTopics:
         yield_budget = YieldBudget()
         for topic in request.topics:
             await yield_budget.pause()
-            refusal = await self._add_partitions(client, topic, request)
-            results.append(
-                CreatePartitionsTopicResult(
-                    name=topic.name,
-                    error_code=ErrorCode.NONE if refusal is None else refusal.code,
-                    error_message=None if refusal is None else refusal.message,
-                )
+            change = CreatePartitions(
+                topic=topic.name,
+                total_count=topic.count,
+                assignments=tuple(assignment.broker_ids for assignment in topic.assignments or ()),
+                validate_only=request.validate_only,
             )
+            try:
+                await self._change(client, change, request.timeout_ms)
+                results.append(CreatePartitionsTopicResult(name=topic.name))
+            except OttlaError as error:
+                results.append(CreatePartitionsTopicResult(name=topic.name, **error_fields(error)))
         return CreatePartitionsResponse(results=tuple(results))
-
-    async def _add_partitions(
-        self, client: Client, topic: CreatePartitionsTopic, request: CreatePartitionsRequest
-    ) -> Refusal | None:
-        change = CreatePartitions(
-            topic=topic.name,
-            total_count=topic.count,
-            assignments=tuple(assignment.broker_ids for assignment in topic.assignments or ()),
-            validate_only=request.validate_only,
-        )
-        try:
-            await self._change(client, change, request.timeout_ms)
-        except OttlaError as error:
-            return Refusal.of(error)
-        return None
 
 
 def _not_deleted(name: str | None, code: int, message: str, topic_id: UUID | None) -> DeletableTopicResult:

@@ -41,17 +41,21 @@ async def _commit(guarded: GuardedRequest, request: commit.OffsetCommitRequest) 
     else:
         request.topics, refused = await _split_topics(guarded, request.topics, yield_budget)
         response = await guarded.pass_on(request)
-    topics = []
-    for topic, code in refused:
-        await yield_budget.pause()
-        results = (
-            commit.OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=code)
-            for partition in topic.partitions
-        )
-        partitions = await collect_in_pieces(results, yield_budget)
-        topics.append(commit.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=partitions))
-    response.topics += tuple(topics)
+    response.topics += tuple([await refused_commit(topic, code, yield_budget) for topic, code in refused])
     return response
+
+
+async def refused_commit(
+    topic: commit.OffsetCommitRequestTopic, code: ErrorCode, yield_budget: YieldBudget
+) -> commit.OffsetCommitResponseTopic:
+    """Return the same error for each partition of a topic in OffsetCommit."""
+    await yield_budget.pause()
+    results = (
+        commit.OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=code)
+        for partition in topic.partitions
+    )
+    partitions = await collect_in_pieces(results, yield_budget)
+    return commit.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=partitions)
 
 
 async def _delete(guarded: GuardedRequest, request: delete.OffsetDeleteRequest) -> Response:
@@ -89,16 +93,17 @@ async def _fetch(guarded: GuardedRequest, request: fetch.OffsetFetchRequest) -> 
         await yield_budget.pause()
         if group.topics is None:
             result.topics = await guarded.access.visible_items(result.topics, lambda topic: (TOPIC, topic.name))
-        result.topics += tuple([await _refused_topic(topic, code, yield_budget) for topic, code in refused])
+        result.topics += tuple([await refused_fetch(topic, code, yield_budget) for topic, code in refused])
     response.groups += await collect_in_pieces(
         fetch.OffsetFetchResponseGroup(group_id=entry.group_id, error_code=error.code) for entry, error in denied
     )
     return response
 
 
-async def _refused_topic(
+async def refused_fetch(
     topic: fetch.OffsetFetchRequestTopics, code: ErrorCode, yield_budget: YieldBudget
 ) -> fetch.OffsetFetchResponseTopics:
+    """Return the same error for each partition of a topic in OffsetFetch, since its version with many groups."""
     await yield_budget.pause()
     results = (
         fetch.OffsetFetchResponsePartitions(partition_index=index, committed_offset=-1, metadata="", error_code=code)
