@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 
 from ottla.cluster.console.history.call_metrics import ConsoleCallMetrics
 from ottla.cluster.counters import NodeCounters
+from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.limits.body_budget import BodyBudget
 from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.send_budget import SendBudget
@@ -17,7 +18,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS
 from ottla.cluster.listeners.http.connect import CALLS_MAX, ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_pages
-from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage, StartupPage
+from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartupPage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.logins import HttpLogins
 from ottla.cluster.listeners.http.origins import AllowedOrigins
@@ -59,12 +60,7 @@ class HttpEndpoints:
         self._hides_reasons = bool(config.authorizer_class_name) or any(
             listener.requires_login for listener in security.values()
         )
-        starting: HttpPage = ReadyStatePage() if self._hides_reasons else StartingPage()
-        self._pages: dict[str, HttpPage] = {
-            "/livez": LivePage(),
-            "/readyz": starting,
-            "/startupz": StartupPage(None, hides_reason=self._hides_reasons),
-        }
+        self._pages: dict[str, HttpPage] = {"/livez": LivePage(), **self._readiness_pages(None)}
         self.console = NodeConsole(config, node_security)
         self.call_metrics = (
             ConsoleCallMetrics(self.console.client_streams, self.counters.traffic)
@@ -74,6 +70,10 @@ class HttpEndpoints:
         self._calls = ConnectCalls(self.call_metrics)
         self._origins = AllowedOrigins(config.http_allowed_origins.replace(",", " ").split())
         self._read = HttpRead(security, self._origins, self._calls.capacity, self.call_metrics)
+
+    def _readiness_pages(self, readiness: Readiness | None) -> dict[str, HttpPage]:
+        ready = ReadyStatePage(readiness) if self._hides_reasons else ReadyPage(readiness)
+        return {"/readyz": ready, "/startupz": StartupPage(readiness, hides_reason=self._hides_reasons)}
 
     async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
         """Serve until cancelled. Requests may use the host names of the `advertised` endpoints."""
@@ -99,8 +99,7 @@ class HttpEndpoints:
         metrics = NodeMetrics(node, self._config.metrics_names)
         node_label = labels(node=broker.node_id) if self._config.nodes_on_host > 1 else ""
         pages: dict[str, HttpPage] = {
-            "/readyz": ReadyStatePage(broker.readiness) if self._hides_reasons else ReadyPage(broker.readiness),
-            "/startupz": StartupPage(broker.readiness, hides_reason=self._hides_reasons),
+            **self._readiness_pages(broker.readiness),
             "/metrics": MetricsPage(metrics, node_label),
             "/metrics/cluster": MetricsPage(ClusterMetrics(node, broker.survey)),
             "/metrics/targets": TargetsPage(broker.metadata),

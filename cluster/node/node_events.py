@@ -1,7 +1,7 @@
 """The parts of the console that record a node's events and apply the lab's faults. They also answer other nodes."""
 
 from ottla.cluster.console.events.event_exchange import EventExchange
-from ottla.cluster.console.events.event_recorder import EventRecorder, EventSources
+from ottla.cluster.console.events.event_recorder import EventRecorder
 from ottla.cluster.console.events.quorum_states import QuorumStates
 from ottla.cluster.console.lab.lab_network import LabNetwork
 from ottla.cluster.console.lab.own_faults import LabProcess, OwnFaults
@@ -14,19 +14,9 @@ class NodeEvents:
 
     def __init__(self, broker: Broker, process: LabProcess | None, audit: AuditLog | None) -> None:
         """Attach the parts. A node within another program has no `process`, and one without security no `audit`."""
-        sources = EventSources(
-            clock=broker.clock,
-            driver=broker.driver,
-            links=broker.links,
-            controller=broker.controller,
-            metadata=broker.metadata,
-            follower=broker.follower,
-            replicas=broker.replicas,
-            produce=broker.produce,
-        )
         network = broker.environment.network
         links = network.links if isinstance(network, LabNetwork) else None
-        self.exchange = EventExchange(EventRecorder(sources), broker.rpc, broker.metadata)
+        self.exchange = EventExchange(EventRecorder(broker), broker.rpc, broker.metadata)
         self.quorum_states = QuorumStates(broker.driver, broker.rpc, broker.clock)
         self.faults = OwnFaults(broker.rpc, broker.driver, broker.clock, links, process)
         self.audit = audit

@@ -6,14 +6,13 @@ Requests and responses are those of the Kafka protocol, because the state of a g
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
-from functools import partial
 from typing import NamedTuple, NoReturn, Protocol
 from uuid import UUID
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import TopicRecreatedError, UnknownTopicOrPartitionError
-from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
@@ -59,7 +58,6 @@ from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupRespons
 from ottla.wire.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
-    OffsetCommitRequestTopic,
     OffsetCommitResponse,
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -207,10 +205,7 @@ class GroupService:
                     self._authorize(caller, "WatchMember", group_id)
                     await call()
 
-            async def until_closed() -> None:
-                await shard.closed.wait()
-
-            await run_until_first_ends(call_member(), until_closed())
+            await run_until_first_ends(call_member(), shard.closed.wait())
         raise NotCoordinatorError(f"this node does not coordinate group {group_id} any more")
 
     def _authorize(self, caller: Caller, request: str, group_id: str) -> None:
@@ -261,20 +256,17 @@ class GroupService:
                 codes = dict.fromkeys(partitions_to_store[first:], error.code) | codes
                 break
 
-        def answered(
-            topic: OffsetCommitRequestTopic, partition: OffsetCommitRequestPartition
-        ) -> OffsetCommitResponsePartition:
-            topic_partition = OffsetPartition(topic.name, partition.partition_index)
-            return OffsetCommitResponsePartition(
-                partition_index=partition.partition_index, error_code=codes.get(topic_partition, ErrorCode.NONE)
-            )
-
         topics, yield_budget = [], YieldBudget()
         for topic in request.topics:
-            partitions = await map_in_pieces(topic.partitions, partial(answered, topic), yield_budget)
-            topics.append(
-                OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=tuple(partitions))
+            indexes = (partition.partition_index for partition in topic.partitions)
+            results = (
+                OffsetCommitResponsePartition(
+                    partition_index=index, error_code=codes.get(OffsetPartition(topic.name, index), ErrorCode.NONE)
+                )
+                for index in indexes
             )
+            partitions = await collect_in_pieces(results, yield_budget)
+            topics.append(OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=partitions))
         return OffsetCommitResponse(topics=tuple(topics))
 
     def _committed_offset(

@@ -2,9 +2,10 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Protocol
 from uuid import UUID
 
+from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
 from ottla.cluster.console.events.guarded_callback import attach_guarded
@@ -14,7 +15,6 @@ from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.services.produce import ProduceService
-from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.image import MetadataImage
@@ -27,10 +27,10 @@ FAILOVER_ERRORS = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_ENO
 ERRORS_WINDOW_MS = 1000
 
 
-class EventSources(NamedTuple):
+class EventSources(Protocol):
     """The parts of a broker that have events."""
 
-    clock: Clock
+    clock: ClusterClock
     driver: RaftDriver
     links: RaftLinks
     controller: QuorumController

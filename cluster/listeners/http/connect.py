@@ -129,7 +129,7 @@ class ConnectCalls:
             body = await sender.body(_max_bytes(route.method, form), headers.get("content-length", ""))
             self._metrics.count_received(client, len(body))
             # Connect's clients do not compress an empty body.
-            message = await self._read(route.method, form, body, zipped and bool(body))
+            message = await _decode_message(route.method, form, body, zipped and bool(body))
             del body
             result = await self._answer_in_time(route, message, sender, began_s, max_wait_s)
         except OttlaError as error:
@@ -161,11 +161,6 @@ class ConnectCalls:
                 raise
             raise DeadlineExceededError(f"there was no answer within {max_wait_s:g} s") from None
 
-    async def _read(self, method: Method, form: MessageFormat, body: Body, zipped: bool) -> Message:
-        if len(body) <= MAX_BYTES_PER_STEP and not zipped:
-            return form.read(method.request_type, body)
-        return await run_in_cpu_thread(_read, method, form, body, zipped)
-
 
 def http_client(caller: Caller, headers: Mapping[str, str]) -> ClientKey:
     """Return the client for which a request counts."""
@@ -179,8 +174,11 @@ async def encode_message(form: MessageFormat, message: Message) -> bytes:
     return await run_in_cpu_thread(form.write, message)
 
 
-def _read(method: Method, form: MessageFormat, body: Body, zipped: bool) -> Message:
-    return form.read(method.request_type, unzipped(body, _max_bytes(method, form)) if zipped else body)
+async def _decode_message(method: Method, form: MessageFormat, body: Body, zipped: bool) -> Message:
+    def decode() -> Message:
+        return form.read(method.request_type, unzipped(body, _max_bytes(method, form)) if zipped else body)
+
+    return decode() if len(body) <= MAX_BYTES_PER_STEP and not zipped else await run_in_cpu_thread(decode)
 
 
 def _max_bytes(method: Method, form: MessageFormat) -> int:

@@ -14,15 +14,6 @@ class LivePage:
         return json(200, {"live": True})
 
 
-class StartingPage:
-    """Replaces ReadyPage while the broker starts, which may take minutes after a crash."""
-
-    async def get(self, _request: HttpRequest, /) -> HttpResponse:
-        """Return 503 with the reason."""
-        checks = {"opened": {"ok": False, "reason": STARTING}}
-        return json(503, {"ready": False, "reason": STARTING, "checks": checks})
-
-
 class StartupPage:
     """Reports whether the node has caught up since its start, for the next step of a rolling restart."""
 
@@ -39,9 +30,9 @@ class StartupPage:
 
 
 class ReadyStatePage:
-    """Replaces the other pages for /readyz on a node with security: it needs no login, and reasons may name topics."""
+    """Replaces ReadyPage on a node with security: it needs no login, and reasons may name topics."""
 
-    def __init__(self, readiness: Readiness | None = None) -> None:
+    def __init__(self, readiness: Readiness | None) -> None:
         """`readiness` is None while the broker starts."""
         self._readiness = readiness
 
@@ -54,11 +45,15 @@ class ReadyStatePage:
 class ReadyPage:
     """Reports whether the node serves clients: 200 or 503, with each check and its reason."""
 
-    def __init__(self, readiness: Readiness) -> None:
+    def __init__(self, readiness: Readiness | None) -> None:
+        """`readiness` is None while the broker starts, which may take minutes after a crash."""
         self._readiness = readiness
 
     async def get(self, _request: HttpRequest) -> HttpResponse:
         """Return the checks. `reason` is that of the first failed one; `checks` has all by name."""
+        if self._readiness is None:
+            opened = {"ok": False, "reason": STARTING}
+            return json(503, {"ready": False, "reason": STARTING, "checks": {"opened": opened}})
         reason = self._readiness.reason
         checks = {check.name: {"ok": not check.reason, "reason": check.reason} for check in self._readiness.checks()}
         body = {"ready": not reason, "reason": reason, **_warning(self._readiness), "checks": checks}

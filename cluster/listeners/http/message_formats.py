@@ -5,7 +5,7 @@ the size and the number of items of a body are limited to what such a call proce
 """
 
 import zlib
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 import msgspec
 from google.protobuf import json_format
@@ -22,21 +22,6 @@ GZIP = 16 + zlib.MAX_WBITS
 M = TypeVar("M", bound=Message)
 
 
-class MessageFormat(Protocol):
-    """Encodes and decodes messages in one format."""
-
-    content_type: str
-    max_bytes: int
-
-    def read(self, kind: type[M], body: Body) -> M:
-        """Decode a message. Raises InvalidRequestError, TooManyItemsError."""
-        ...
-
-    def write(self, message: Message) -> bytes:
-        """Encode a message."""
-        ...
-
-
 class ProtobufFormat:
     """Binary protobuf, as over gRPC."""
 
@@ -44,7 +29,7 @@ class ProtobufFormat:
     max_bytes = MAX_MESSAGE_BYTES
 
     def read(self, kind: type[M], body: Body) -> M:
-        """Decode a message."""
+        """Decode a message. Raises InvalidRequestError, TooManyItemsError."""
         check_proto(body, kind)
         try:
             return kind.FromString(bytes(body))
@@ -63,7 +48,7 @@ class JsonFormat:
     max_bytes = JSON_BYTES_MAX
 
     def read(self, kind: type[M], body: Body) -> M:
-        """Decode a message."""
+        """Decode a message. Raises InvalidRequestError, TooManyItemsError."""
         check_json(body)
         return read_json(kind, body)
 
@@ -73,11 +58,12 @@ class JsonFormat:
         return msgspec.json.encode(fields) + b"\n"
 
 
+MessageFormat = JsonFormat | ProtobufFormat
 FORMS: dict[str, MessageFormat] = {form.content_type: form for form in (JsonFormat(), ProtobufFormat())}
 
 
 def unzipped(body: Body, max_bytes: int) -> bytes:
-    """Decompress a gzip body, but no more than `max_bytes`. Raises the errors of `MessageFormat.read`."""
+    """Decompress a gzip body, but no more than `max_bytes`. Raises InvalidRequestError, TooManyItemsError."""
     decompressor = zlib.decompressobj(GZIP)
     try:
         data = decompressor.decompress(body, max_bytes + 1)

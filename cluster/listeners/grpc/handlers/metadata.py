@@ -1,7 +1,5 @@
 """Translates the metadata image to ottla.v1 messages, with the addresses that one listener advertises."""
 
-from collections.abc import Iterable
-
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.grpc_server.errors import to_proto
@@ -65,14 +63,10 @@ def kafka_address(image: MetadataImage, node_id: int, listener: str) -> str:
     return "" if endpoint is None else f"{endpoint.host}:{endpoint.port}"
 
 
-def topics(image: MetadataImage, names: Iterable[str], *, certain: bool) -> list[pb.Topic]:
-    """Return the named topics. An unknown one has an error, which says that it does not exist only if that is
-    `certain`: the controller does not know it either.
+def topic_or_error(image: MetadataImage, name: str, *, certain: bool) -> pb.Topic:
+    """Return a topic. An unknown one has an error, which says that it does not exist only if that is `certain`: the
+    controller does not know it either.
     """
-    return [_topic_or_error(image, name, certain=certain) for name in names]
-
-
-def _topic_or_error(image: MetadataImage, name: str, *, certain: bool) -> pb.Topic:
     topic = image.topics_by_name.get(name)
     if topic is not None:
         return _topic(image, topic)

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Mapping
 
-from ottla.cluster.event_loop.yield_budget import map_in_pieces
+from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
 from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.services.admin import AdminService
@@ -11,7 +11,7 @@ from ottla.cluster.services.client_quotas import ClientQuotaService, NameMatch, 
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.effective_config import EffectiveValue
-from ottla.kraft.metadata.errors import InvalidRequestError, Refusal
+from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.records import ConfigResource, QuotaEntity, QuotaPart, ResourceType
 from ottla.v1 import admin_pb2 as pb
 
@@ -55,8 +55,11 @@ class GrpcConfigs:
         change = requests.AlterConfigs(changes=tuple(changes), validate_only=request.validate_only)
         reply = await self._admin.change(call.caller, change, call.time_remaining())
         assert isinstance(reply, replies.ConfigsAltered), reply
-        outcomes = zip(request.changes, reply.changes, strict=True)
-        return pb.AlterConfigsResponse(resources=await map_in_pieces(outcomes, _altered_configs))
+        resources = (
+            pb.AlteredConfigs(resource=requested.resource, error=of_refusal(altered.refusal))
+            for requested, altered in zip(request.changes, reply.changes, strict=True)
+        )
+        return pb.AlterConfigsResponse(resources=await collect_in_pieces(resources))
 
     async def ListConfigResources(
         self, request: pb.ListConfigResourcesRequest, _call: Call
@@ -85,8 +88,11 @@ class GrpcConfigs:
             validate_only=request.validate_only,
             time_left_s=call.time_remaining(),
         )
-        changed = zip(request.changes, outcomes, strict=True)
-        return pb.AlterClientQuotasResponse(quotas=await map_in_pieces(changed, _altered_quota))
+        quotas = (
+            pb.AlteredClientQuota(entity=change.entity, error=of_refusal(refusal))
+            for change, refusal in zip(request.changes, outcomes, strict=True)
+        )
+        return pb.AlterClientQuotasResponse(quotas=await collect_in_pieces(quotas))
 
     def _described(self, call: Call, resource: pb.ConfigResource) -> pb.DescribedConfigs:
         try:
@@ -117,11 +123,6 @@ def _config_change(message: pb.ConfigChange) -> requests.ConfigChange:
     )
 
 
-def _altered_configs(outcome: tuple[pb.ConfigChange, replies.AlteredConfig]) -> pb.AlteredConfigs:
-    change, altered = outcome
-    return pb.AlteredConfigs(resource=change.resource, error=of_refusal(altered.refusal))
-
-
 def _config_entry(setting: EffectiveValue) -> pb.ConfigEntry:
     """Return the message of a setting, with its synonyms."""
     return pb.ConfigEntry(
@@ -150,11 +151,6 @@ def _quota_message(quota: tuple[QuotaEntity, Mapping[str, float]]) -> pb.ClientQ
     parts, rates = quota
     entity = [pb.ClientQuotaPart(kind=part.kind, name=part.name) for part in parts]
     return pb.ClientQuota(entity=entity, rates=rates)
-
-
-def _altered_quota(outcome: tuple[pb.ClientQuotaChange, Refusal | None]) -> pb.AlteredClientQuota:
-    change, refusal = outcome
-    return pb.AlteredClientQuota(entity=change.entity, error=of_refusal(refusal))
 
 
 def _quota_alteration(change: pb.ClientQuotaChange) -> requests.QuotaAlteration:

@@ -1,6 +1,6 @@
 """AdminService's methods for the cluster's metadata, topics and partitions."""
 
-from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, map_in_pieces
 from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
@@ -12,7 +12,6 @@ from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.v1 import admin_pb2 as pb
-from ottla.v1 import common_pb2
 
 
 class GrpcTopics:
@@ -57,7 +56,7 @@ class GrpcTopics:
         certain = await self._admin.refresh_topics(name for name in request.topics if name)
         image = self._admin.current_image()
         names = dict.fromkeys(request.topics) or sorted(image.topics_by_name)
-        topics = grpc_metadata.topics(image, [name for name in names if name], certain=certain)
+        topics = [grpc_metadata.topic_or_error(image, name, certain=certain) for name in names if name]
         for topic in topics:
             if not topic.HasField("error"):
                 topic.max_message_bytes = self._admin.max_message_bytes(topic.name)
@@ -78,7 +77,7 @@ class GrpcTopics:
     async def CreateTopics(self, request: pb.CreateTopicsRequest, call: Call) -> pb.CreateTopicsResponse:
         """Create topics, each with its own result."""
         change = requests.CreateTopics(
-            topics=tuple(await map_in_pieces(request.topics, _new_topic)), validate_only=request.validate_only
+            topics=await collect_in_pieces(map(_new_topic, request.topics)), validate_only=request.validate_only
         )
         reply = await self._admin.change(call.caller, change, call.time_remaining())
         assert isinstance(reply, replies.TopicsCreated), reply
@@ -99,14 +98,15 @@ class GrpcTopics:
         change = requests.DeleteTopics(names=tuple(request.names))
         reply = await self._admin.change(call.caller, change, call.time_remaining())
         assert isinstance(reply, replies.TopicsDeleted), reply
-        return pb.DeleteTopicsResponse(topics=await map_in_pieces(reply.topics, _deleted))
+        deleted = (pb.DeletedTopic(name=topic.name, error=of_refusal(topic.refusal)) for topic in reply.topics)
+        return pb.DeleteTopicsResponse(topics=await collect_in_pieces(deleted))
 
     async def CreatePartitions(self, request: pb.CreatePartitionsRequest, call: Call) -> pb.CreatePartitionsResponse:
         """Increase a topic's number of partitions."""
         change = requests.CreatePartitions(
             topic=request.topic,
             total_count=request.total_count,
-            assignments=tuple(await map_in_pieces(request.assignments, _assigned)),
+            assignments=await collect_in_pieces(tuple(assignment.broker_ids) for assignment in request.assignments),
             validate_only=request.validate_only,
         )
         await self._admin.change(call.caller, change, call.time_remaining())
@@ -138,7 +138,7 @@ class GrpcTopics:
             raise InvalidRequestError(error)
         change = requests.ElectLeaders(
             unclean=request.type == pb.ELECTION_TYPE_UNCLEAN,
-            partitions=tuple(await map_in_pieces(request.partitions, _topic_partition)),
+            partitions=await collect_in_pieces((named.topic, named.partition) for named in request.partitions),
         )
         reply = await self._admin.change(call.caller, change, call.time_remaining())
         assert isinstance(reply, replies.LeadersElected), reply
@@ -148,9 +148,11 @@ class GrpcTopics:
         self, request: pb.AlterPartitionReassignmentsRequest, call: Call
     ) -> pb.AlterPartitionReassignmentsResponse:
         """Begin or cancel reassignments of partitions, each with its own result."""
-        change = requests.AlterPartitionReassignments(
-            reassignments=tuple(await map_in_pieces(request.reassignments, _reassignment))
+        reassignments = (
+            requests.Reassignment(topic=move.topic, partition=move.partition, replicas=tuple(move.replicas))
+            for move in request.reassignments
         )
+        change = requests.AlterPartitionReassignments(reassignments=await collect_in_pieces(reassignments))
         reply = await self._admin.change(call.caller, change, call.time_remaining())
         assert isinstance(reply, replies.ReassignmentsAltered), reply
         return pb.AlterPartitionReassignmentsResponse(partitions=await map_in_pieces(reply.partitions, _reassigned))
@@ -178,21 +180,9 @@ def _new_topic(topic: pb.NewTopic) -> requests.NewTopic:
         name=topic.name,
         partitions=topic.partitions,
         replication_factor=topic.replication_factor,
-        assignments=tuple(map(_assigned, ordered)),
+        assignments=tuple(tuple(assignment.broker_ids) for assignment in ordered),
         configs=dict(topic.configs),
     )
-
-
-def _assigned(assignment: pb.ReplicaAssignment) -> tuple[int, ...]:
-    return tuple(assignment.broker_ids)
-
-
-def _deleted(topic: replies.DeletedTopic) -> pb.DeletedTopic:
-    return pb.DeletedTopic(name=topic.name, error=of_refusal(topic.refusal))
-
-
-def _topic_partition(message: common_pb2.TopicPartition) -> tuple[str, int]:
-    return message.topic, message.partition
 
 
 def _elected(election: replies.ElectedLeader) -> pb.ElectedLeader:
@@ -202,10 +192,6 @@ def _elected(election: replies.ElectedLeader) -> pb.ElectedLeader:
         error=of_refusal(election.refusal),
         leader_id=election.leader,
     )
-
-
-def _reassignment(message: pb.Reassignment) -> requests.Reassignment:
-    return requests.Reassignment(topic=message.topic, partition=message.partition, replicas=tuple(message.replicas))
 
 
 def _reassigned(result: replies.AlteredReassignment) -> pb.AlteredReassignment:

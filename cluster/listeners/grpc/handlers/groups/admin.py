@@ -16,7 +16,7 @@ from typing import TypeVar
 import msgspec
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.groups.kind import CLASSIC, GroupView
 from ottla.cluster.groups.offsets import OffsetPartition
@@ -169,11 +169,9 @@ class GrpcGroupAdmin:
                 group_id, await self._shares.describe(caller, group_id), self._metadata.image
             )
         group = self._groups.describe(caller, group_id)
-        return (
-            described_consumer(group, self._metadata.image)
-            if isinstance(group, ConsumerGroupView)
-            else _described(group)
-        )
+        if isinstance(group, ConsumerGroupView):
+            return described_consumer(group, self._metadata.image)
+        return _described(group)
 
     async def _delete_groups(self, caller: Caller, group_ids: Sequence[str], wait_s: float) -> pb.DeleteGroupsResponse:
         loop = asyncio.get_running_loop()
@@ -205,7 +203,11 @@ class GrpcGroupAdmin:
                 outcome = await self._groups.delete_offsets(caller, group_id, partitions)
         except OttlaError as error:
             return pb.DeleteOffsetsResponse(error=to_proto(error))
-        return pb.DeleteOffsetsResponse(offsets=await map_in_pieces(outcome.items(), _deleted))
+        offsets = (
+            pb.OffsetDeleted(topic=topic, partition=number, error=None if refusal is None else to_proto(refusal))
+            for (topic, number), refusal in outcome.items()
+        )
+        return pb.DeleteOffsetsResponse(offsets=await collect_in_pieces(offsets))
 
 
 def _time_left_s(call: Call) -> float:
@@ -215,13 +217,6 @@ def _time_left_s(call: Call) -> float:
 
 def _kept_topics_wait_s(call: Call) -> float:
     return min(KEPT_TOPICS_S, _time_left_s(call) / 2)
-
-
-def _deleted(outcome: tuple[OffsetPartition, OttlaError | None]) -> pb.OffsetDeleted:
-    partition, refusal = outcome
-    return pb.OffsetDeleted(
-        topic=partition.topic, partition=partition.partition, error=None if refusal is None else to_proto(refusal)
-    )
 
 
 def _described(group: GroupView) -> pb.DescribedGroup:

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Iterable
-from typing import Any, Protocol
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
@@ -22,7 +21,6 @@ from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.listeners.grpc.handlers.groups.share_groups import fetch_start_offsets, reset_start_offsets
 from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
-from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable
 from ottla.cluster.shares.groups import ShareGroupService
@@ -39,12 +37,6 @@ from ottla.wire.messages.offset_commit import (
 )
 
 DEFAULT_CLIENT_ID = "ottla"
-
-
-class _Static(Protocol):
-    @property
-    def group_instance_id(self) -> str: ...
-    def HasField(self, field_name: Any, /) -> bool: ...
 
 
 class GrpcGroups:
@@ -149,9 +141,7 @@ class GrpcGroups:
 
     async def CommitOffsets(self, request: pb.CommitOffsetsRequest, call: Call) -> pb.CommitOffsetsResponse:
         """Commit offsets and return the outcome for each partition."""
-        return await self._commit(call.caller, request)
-
-    async def _commit(self, caller: Caller, request: pb.CommitOffsetsRequest) -> pb.CommitOffsetsResponse:
+        caller = call.caller
         is_reset = request.allow_share_group and not (request.HasField("member_epoch") or request.HasField("producer"))
         if is_reset and (reset := await reset_start_offsets(self._shares, caller, request)) is not None:
             return reset
@@ -243,7 +233,7 @@ class GrpcGroups:
         return await self._admin.delete_groups(call, list(dict.fromkeys(request.group_ids)))
 
 
-def _instance(message: _Static) -> str | None:
+def _instance(message: pb.CommitOffsetsRequest | pb.LeavingMember) -> str | None:
     return message.group_instance_id if message.HasField("group_instance_id") else None
 
 
