@@ -12,8 +12,9 @@ and its console worker both use this module.
 
 import inspect
 import re
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
-from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
+from collections.abc import AsyncGenerator, Callable, Iterable
+from functools import cache
+from typing import Annotated, Any, NamedTuple, TypeVar, cast, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qs, unquote
 
 import msgspec
@@ -121,32 +122,19 @@ def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:
     return mark
 
 
-_known_routes: dict[type, tuple[ApiRoute, ...]] = {}
-
-
+@cache
 def routes_of(owner: type) -> tuple[ApiRoute, ...]:
     """Return the operations of a class. Its annotations are evaluated only once."""
-    if owner not in _known_routes:
-        _known_routes[owner] = tuple(_marked_methods(owner))
-    return _known_routes[owner]
+    return tuple(_route_of(name, function) for name, function in vars(owner).items() if hasattr(function, "api_route"))
 
 
-def _marked_methods(owner: type) -> Iterator[ApiRoute]:
-    for name, function in vars(owner).items():
-        if marked := getattr(function, "api_route", None):
-            hints = get_type_hints(function, include_extras=True)
-            _self, _caller, request = (hints.get(parameter) for parameter in inspect.signature(function).parameters)
-            assert request is not None, f"the request of {name} has no annotation"
-            lists = frozenset(field.encode_name for field in msgspec.structs.fields(request) if _is_list(field.type))
-            yield ApiRoute(
-                method=marked[0],
-                pattern=marked[1],
-                name=name,
-                request=request,
-                response=hints["return"],
-                description=inspect.getdoc(function) or "",
-                list_fields=lists,
-            )
+def _route_of(name: str, function: Any) -> ApiRoute:
+    hints = get_type_hints(function, include_extras=True)
+    _self, _caller, request = (hints.get(parameter) for parameter in inspect.signature(function).parameters)
+    assert request is not None, f"the request of {name} has no annotation"
+    lists = frozenset(field.encode_name for field in msgspec.structs.fields(request) if _is_list(field.type))
+    method, pattern = function.api_route
+    return ApiRoute(method, pattern, name, request, hints["return"], inspect.getdoc(function) or "", lists)
 
 
 class ApiCall(NamedTuple):
@@ -168,7 +156,7 @@ class ApiRoutes:
     """Holds the operations of several objects."""
 
     def __init__(self, owners: Iterable[object]) -> None:
-        self._routes = [(api_route, owner) for owner in owners for api_route in routes_of(type(owner))]
+        self._routes = [(api_route, owner) for owner in owners for api_route in routes_of(cast("type", type(owner)))]
 
     def find_call(self, request: ApiRequest) -> ApiCall | None:
         """Return the first operation that matches a request, if any."""

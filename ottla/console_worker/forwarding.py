@@ -6,7 +6,7 @@ All requests share one connection to each node. The user is in the metadata of e
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import partial, partialmethod
 from typing import Any, cast
 
 import grpc
@@ -132,19 +132,15 @@ class _ForwardingChannel:
         """
         self._is_closed = False
 
+    def _new_method(self, kind: str, path: str, **codecs: Any) -> Callable[..., Any]:
+        return partial(self._start_call, kind, path, codecs)
+
     # A generated stub creates each of its methods with one of these four.
 
-    def unary_unary(self, path: str, **codecs: Any) -> Callable[..., Any]:
-        return partial(self._start_call, "unary_unary", path, codecs)
-
-    def unary_stream(self, path: str, **codecs: Any) -> Callable[..., Any]:
-        return partial(self._start_call, "unary_stream", path, codecs)
-
-    def stream_unary(self, path: str, **codecs: Any) -> Callable[..., Any]:
-        return partial(self._start_call, "stream_unary", path, codecs)
-
-    def stream_stream(self, path: str, **codecs: Any) -> Callable[..., Any]:
-        return partial(self._start_call, "stream_stream", path, codecs)
+    unary_unary = partialmethod(_new_method, "unary_unary")
+    unary_stream = partialmethod(_new_method, "unary_stream")
+    stream_unary = partialmethod(_new_method, "stream_unary")
+    stream_stream = partialmethod(_new_method, "stream_stream")
 
     def _start_call(self, kind: str, path: str, codecs: dict[str, Any], *request: Any, **options: Any) -> Any:
         if self._is_closed:

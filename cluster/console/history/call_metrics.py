@@ -37,11 +37,8 @@ class ConsoleCallMetrics(CallMetrics):
 
     def count_call(self, caller: Caller, context: Context, /) -> ClientKey:
         """Count a gRPC call as a request, and return its client."""
-        agent = ""
         metadata: Any = context.invocation_metadata() or ()
-        for key, value in metadata:
-            if key == "user-agent":
-                agent = value
+        agent = dict(metadata).get("user-agent", "")
         client = caller.principal, caller.host, agent, caller.listener
         self._clients[client].requests += 1
         return client

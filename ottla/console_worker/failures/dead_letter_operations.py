@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterable, Sequence
-from contextlib import aclosing
 
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import NoParameters, route
@@ -129,22 +128,18 @@ class DeadLetterOperations:
         return ChangeResult()
 
     @route("POST", "/groups/{group}/dead-letters/redrive")
-    async def redrive_dead_letters(
+    def redrive_dead_letters(
         self, _caller: Caller, request: DeadLetterSelection
     ) -> AsyncGenerator[DecisionProgress, None]:
         """Process dead letters again, each once and those of a key in order. An interrupted request can be repeated."""
-        async with aclosing(self._decide(request, is_redrive=True)) as steps:
-            async for progress in steps:
-                yield progress
+        return self._decide(request, is_redrive=True)
 
     @route("POST", "/groups/{group}/dead-letters/discard")
-    async def discard_dead_letters(
+    def discard_dead_letters(
         self, _caller: Caller, request: DeadLetterSelection
     ) -> AsyncGenerator[DecisionProgress, None]:
         """Discard dead letters. Records that wait for them are then processed."""
-        async with aclosing(self._decide(request, is_redrive=False)) as steps:
-            async for progress in steps:
-                yield progress
+        return self._decide(request, is_redrive=False)
 
     async def _decide(
         self, selection: DeadLetterSelection, *, is_redrive: bool
