@@ -50,7 +50,7 @@ class FinalChecks:
             assert not problem, f"at the end, {problem}"
             self._target.invariants.check_at_rest()
         except AssertionError as error:
-            self._recorder.record(ViolationObserved(self._recorder.now(), "invariant", str(error)))
+            self._recorder.record_violation("invariant", str(error))
 
     def _metadata_offset(self) -> int:
         return max((broker.image.offset for broker in self._target.cluster.brokers()), default=0)

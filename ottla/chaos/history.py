@@ -382,13 +382,16 @@ class HostObserved(HistoryEvent, frozen=True, tag="host"):
     """The load average per core."""
 
 
+ViolationName = Literal[
+    "crash", "invariant", "no-recovery", "no-failover", "app-check", "unrepaired", "wrong-read", "wrong-restore",
+    "judged-slow", "lost-update",
+]  # fmt: skip
+
+
 class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
     """The test saw an anomaly that no client operation shows, such as a node that ended by itself."""
 
-    name: Literal[
-        "crash", "invariant", "no-recovery", "no-failover", "app-check", "unrepaired", "wrong-read", "wrong-restore",
-        "judged-slow", "lost-update",
-    ]  # fmt: skip
+    name: ViolationName
     text: str
 
 

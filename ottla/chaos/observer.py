@@ -4,7 +4,7 @@ import asyncio
 import random
 from contextlib import suppress
 
-from ottla.chaos.history import ControllerObserved, PartitionObserved, ViolationObserved
+from ottla.chaos.history import ControllerObserved, PartitionObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout, SharedTarget
 from ottla.client.admin import Admin
@@ -80,7 +80,7 @@ class ClusterObserver:
                         if reasons and broker.node_id not in reported:
                             reported.add(broker.node_id)
                             text = f"the cluster marked node {broker.node_id} as slow: {reasons[0]}"
-                            self._recorder.record(ViolationObserved(self._recorder.now(), "judged-slow", text))
+                            self._recorder.record_violation("judged-slow", text)
                 await asyncio.sleep(SLOW_NODES_EVERY_S)
 
     def _source(self) -> int:

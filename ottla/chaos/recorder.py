@@ -5,7 +5,7 @@ from pathlib import Path
 
 import aiofiles
 
-from ottla.chaos.history import HistoryEvent, encode_events
+from ottla.chaos.history import HistoryEvent, ViolationName, ViolationObserved, WarningRaised, encode_events
 
 WRITE_EVERY_S = 1.0
 
@@ -25,6 +25,14 @@ class HistoryRecorder:
     def record(self, event: HistoryEvent) -> None:
         """Add an event."""
         self.events.append(event)
+
+    def record_violation(self, name: ViolationName, text: str) -> None:
+        """Add an anomaly that the test sees now, and that no client operation shows."""
+        self.record(ViolationObserved(self.now(), name, text))
+
+    def record_warning(self, text: str) -> None:
+        """Add a warning for the report."""
+        self.record(WarningRaised(self.now(), text))
 
     async def write_continuously(self, path: Path) -> None:
         """Write the events to a file until cancelled, so that a test that is killed leaves a history."""

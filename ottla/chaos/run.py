@@ -17,7 +17,7 @@ from ottla.chaos.faults.plan import count_in_time, expected_seconds, plan_faults
 from ottla.chaos.faults.replicas import DamageReplica
 from ottla.chaos.faults.support import check_supported
 from ottla.chaos.final_checks import FinalChecks
-from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, TopicDescribed, ViolationObserved, WarningRaised
+from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, TopicDescribed, ViolationObserved
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, Workload
@@ -156,7 +156,7 @@ class ChaosRun:
                 watching.append(tasks.create_task(self.observer.report_slow_nodes()))
             if (self.scenario.node_config or self.scenario.host_load) and not isinstance(self._target, OwnedTarget):
                 text = "The cluster was already running, so node_config and host_load were not applied."
-                self.recorder.record(WarningRaised(self.recorder.now(), text))
+                self.recorder.record_warning(text)
             if self.scenario.waits_for_failovers and len(self._target.ids) == 1:
                 raise ChaosError("no other node can take over in a single-node cluster: remove until_failover")
             await self._create_topic()
@@ -251,8 +251,7 @@ class ChaosRun:
             try:
                 layouts, config = await admin.layouts(self._target.ids[0], topic), await admin.topic_config(topic)
             except ClientError as error:
-                text = f"The topic {topic} was not checked for weak settings: {error}."
-                self.recorder.record(WarningRaised(self.recorder.now(), text))
+                self.recorder.record_warning(f"The topic {topic} was not checked for weak settings: {error}.")
             else:
                 if layouts:
                     replicas = min(len(layout.replicas) for layout in layouts.values())

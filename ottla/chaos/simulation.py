@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ottla.chaos.checkers.verdict import Verdict, judge_history
 from ottla.chaos.faults.plan import plan_faults
-from ottla.chaos.history import History, ViolationObserved, encode_events
+from ottla.chaos.history import History, encode_events
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario import ChaosScenario
@@ -77,7 +77,7 @@ async def _simulate(scenario: ChaosScenario, seed: int) -> SimulationResult:
 
     def record_unhandled(_loop: object, context: dict[str, Any]) -> None:
         text = f"an exception was not handled: {context.get('exception') or context['message']!r}"
-        recorder.record(ViolationObserved(recorder.now(), "crash", text))
+        recorder.record_violation("crash", text)
 
     asyncio.get_running_loop().set_exception_handler(record_unhandled)
     logging.getLogger("ottla").addFilter(log)

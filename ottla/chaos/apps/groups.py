@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from ottla.chaos.apps.ports import AppReader
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import AppRecordSent, WarningRaised
+from ottla.chaos.history import AppRecordSent
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
@@ -28,6 +28,7 @@ class GroupSearch:
         self, reader: AppReader, topic: str, inputs: Iterable[AppRecordSent], recorder: HistoryRecorder
     ) -> None:
         self._reader, self._topic, self._recorder = reader, topic, recorder
+        self._warn = recorder.record_warning
         self._deadline = recorder.now() + COMMIT_WAIT_S
         self._first_offsets: dict[int, int] = {}
         """The offset of the first acknowledged input, by partition."""
@@ -102,6 +103,3 @@ class GroupSearch:
         if len(readers) == 1:
             return f"only the group {readers[0]} reads {self._topic}"
         return f"the groups {', '.join(readers)} read {self._topic}"
-
-    def _warn(self, text: str) -> None:
-        self._recorder.record(WarningRaised(self._recorder.now(), text))

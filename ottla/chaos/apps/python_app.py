@@ -15,7 +15,7 @@ from ottla.chaos.apps.retry_invariant import RetryInvariant
 from ottla.chaos.apps.sdk import SdkAppProducer
 from ottla.chaos.clients.ports import POLL_S
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import ERROR_MAX, AppFinished, AppRecordSent, ViolationObserved
+from ottla.chaos.history import ERROR_MAX, AppFinished, AppRecordSent
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import TEST_RETENTION, ChaosTarget
@@ -81,8 +81,7 @@ class PythonApp:
                             await self._faults_ended.wait()
                         await self._finished.wait()
         except Exception as error:  # noqa: BLE001 - it becomes the verdict
-            text = f"the app ended with {error!r:.{ERROR_MAX}}"
-            self._recorder.record(ViolationObserved(self._recorder.now(), "crash", text))
+            self._recorder.record_violation("crash", f"the app ended with {error!r:.{ERROR_MAX}}")
 
     async def finish_app(self) -> None:
         """Wait until every record is finished, or none has been for a while. Then stop the app and check it."""
@@ -106,7 +105,7 @@ class PythonApp:
         await wait_for_futures([self._working])
         self._recorder.record(AppFinished(now(), tuple(sorted(dead_letters))))
         if failure := await self._file.run_check():
-            self._recorder.record(ViolationObserved(now(), "app-check", f"check() raised {failure:.{ERROR_MAX}}"))
+            self._recorder.record_violation("app-check", f"check() raised {failure:.{ERROR_MAX}}")
 
 
 class AppFile:

@@ -33,7 +33,7 @@ from ottla.chaos.clients.workload import wait_while
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.processes import ProcessFault
-from ottla.chaos.history import AppFinished, AppLogged, KillAimed, WarningRaised
+from ottla.chaos.history import AppFinished, AppLogged, KillAimed
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import SESSION_MARGIN_S, ChaosScenario, FaultMoment
 from ottla.chaos.targets.ports import LINE_MAX, ChaosTarget, ContainerInstances, ServiceInstances
@@ -95,6 +95,7 @@ class ServiceUnderTest:
         assert app is not None
         assert app.results is not None
         self._app, self._target, self.instances, self._recorder = app, target, instances, recorder
+        self._warn = recorder.record_warning
         self._results = app.results
         self.group = app.group
         """The scenario's group, or the one that was found after the warm-up, or empty."""
@@ -534,6 +535,3 @@ class ServiceUnderTest:
         except ChaosError as error:
             return [str(error)]
         return []
-
-    def _warn(self, text: str) -> None:
-        self._recorder.record(WarningRaised(self._recorder.now(), text))

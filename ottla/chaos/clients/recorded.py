@@ -18,7 +18,7 @@ from ottla.chaos.clients.ports import (
     WorkloadConsumer,
 )
 from ottla.chaos.clients.settings import as_texts, producer_settings
-from ottla.chaos.history import ERROR_MAX, ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp, ViolationObserved
+from ottla.chaos.history import ERROR_MAX, ClientStarted, CommitOp, OpStatus, Polled, PollOp, SendOp
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
 
@@ -134,7 +134,7 @@ class RecordedConsumer:
             except ClientError as error:
                 await self._record_error(error)
             except FatalClientError as error:
-                self._recorder.record(ViolationObserved(now(), "crash", f"{self._name} ended: {error}"))
+                self._recorder.record_violation("crash", f"{self._name} ended: {error}")
                 return
 
     async def read_to_end(self, timeout_s: float) -> None:

@@ -14,7 +14,7 @@ from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, Recor
 from ottla.chaos.clients.registers import SETTINGS, MetadataRegisterClient, OffsetRegisterClient
 from ottla.chaos.clients.settings import as_texts, consumer_settings
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import ClientStarted, CommitOp, FinalRead, RegisterOp, ViolationObserved, WarningRaised
+from ottla.chaos.history import ClientStarted, CommitOp, FinalRead, RegisterOp, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import Workload
 from ottla.chaos.targets.ports import ChaosTarget
@@ -91,7 +91,7 @@ class WorkloadClients:
         workload, recorder = self._workload, self._recorder
         if not self._target.grpc and (lacking := _only_in_ottla(workload)):
             text = f"Only the Kafka protocol was used, so these clients were not tested: {', '.join(lacking)}."
-            recorder.record(WarningRaised(recorder.now(), text))
+            recorder.record_warning(text)
         for number, kind in enumerate(workload.producers, 1):
             producer = RecordedProducer(*self._setup(f"producer-{number}", kind), recorder)
             self.producers[producer.name] = producer.progress
@@ -158,7 +158,7 @@ class WorkloadClients:
             return
         partitions = [TopicPartition(self._topic, number) for number in range(self._workload.partitions)]
         if text := await queue_disagreement(self._target.grpc, partitions, self._ledgers, timeout_s):
-            recorder.record(ViolationObserved(recorder.now(), "invariant", text))
+            recorder.record_violation("invariant", text)
 
     async def finish_clients(self, timeout_s: float) -> None:
         """Stop the producers, read the whole topic, and give all readers `timeout_s` to receive the same records."""
@@ -171,7 +171,7 @@ class WorkloadClients:
             await RecordedConsumer(name, setup, final, self._recorder).read_to_end(timeout_s)
         except TimeoutError:
             text = f"a new consumer could not read the topic to its end: it received nothing for {timeout_s:g} s"
-            self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
+            self._recorder.record_violation("no-recovery", text)
         else:
             readers = self.readers.values()
             await wait_while(
@@ -202,7 +202,7 @@ class WorkloadClients:
         await wait_while(still_waiting, max(timeout_s, COMMITS_MIN_S), self._recorder)
         if still_waiting():
             text = f"{recorder.now() - since:.0f} s after the last fault, no write of {min(waiting)} has been accepted"
-            recorder.record(ViolationObserved(recorder.now(), "no-recovery", text))
+            recorder.record_violation("no-recovery", text)
 
 
 async def wait_while(condition: Callable[[], object], timeout_s: float, recorder: HistoryRecorder) -> None:

@@ -15,7 +15,6 @@ from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.reading import ReadClient
 from ottla.chaos.counters.increments import Increment, Increments, Place
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget
@@ -120,13 +119,13 @@ class CounterClients:
                 await self._increment_and_read(client)
         except TimeoutError:
             text = f"no counter could be incremented within {timeout_s:g} s after the faults"
-            self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
+            self._recorder.record_violation("no-recovery", text)
             return
         finally:
             await client.disconnect()
         is_compacted = "compact" in self._workload.topic_config.get("cleanup.policy", "")
         for problem in itertools.islice(self._increments.problems(client.records, is_compacted=is_compacted), 1):
-            self._recorder.record(ViolationObserved(self._recorder.now(), "lost-update", problem))
+            self._recorder.record_violation("lost-update", problem)
 
     async def _increment_and_read(self, client: CounterClient) -> None:
         while True:
@@ -184,8 +183,7 @@ class CounterClients:
             except NoBrokerError:
                 continue  # A fault has kept the table from catching up at its start.
             except ClientError as error:
-                text = f"the table of {name} has failed for good: {error}"
-                self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
+                self._recorder.record_violation("no-recovery", f"the table of {name} has failed for good: {error}")
                 return
 
     async def _increment(self, table: Table, key: str, request_ids: Iterator[str]) -> None:
@@ -204,7 +202,7 @@ class CounterClients:
             self._increments.shown.add(stored := results.pop())
             if Increment.parse(key, table.get(key.encode(), b"0 none").decode()).value < stored.value:
                 text = f"a table does not show request {stored.request_id}, although its update has returned"
-                self._recorder.record(ViolationObserved(self._recorder.now(), "lost-update", text))
+                self._recorder.record_violation("lost-update", text)
         except UnknownOutcomeError:
             results.pop()
         except DeliveryTimeoutError:

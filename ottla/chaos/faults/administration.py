@@ -62,13 +62,8 @@ class TopicChurn(FaultKind):
     """Creates another topic and deletes it."""
 
     async def apply_fault(self, injection: Injection) -> str:
-        admin, topic = injection.target.admin, f"{injection.observer.topic}-churn-{injection.number}"
-        replicas = min(2, len(injection.target.ids))
-        await _retry_request(
-            injection, lambda: admin.create_topic(topic, 5, replicas, TEST_RETENTION), ErrorCode.TOPIC_ALREADY_EXISTS
-        )
-        await injection.hold()
-        await _retry_request(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        topic = f"{injection.observer.topic}-churn-{injection.number}"
+        await _create_and_delete(injection, topic, partitions=5)
         return f"{topic} was created and deleted"
 
 
@@ -76,16 +71,9 @@ class RecreateTopic(FaultKind):
     """Creates another topic, replaces it at once by a new one with the same name, and deletes that."""
 
     async def apply_fault(self, injection: Injection) -> str:
-        admin, topic = injection.target.admin, f"{injection.observer.topic}-recreated-{injection.number}"
-        replicas = min(2, len(injection.target.ids))
+        topic = f"{injection.observer.topic}-recreated-{injection.number}"
         for _ in range(2):
-            await _retry_request(
-                injection,
-                lambda: admin.create_topic(topic, 3, replicas, TEST_RETENTION),
-                ErrorCode.TOPIC_ALREADY_EXISTS,
-            )
-            await injection.hold(injection.seconds / 2)
-            await _retry_request(injection, lambda: admin.delete_topic(topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            await _create_and_delete(injection, topic, partitions=3, seconds=injection.seconds / 2)
         return f"{topic} was created and deleted twice"
 
 
@@ -157,6 +145,14 @@ class TransferQuorum(FaultKind):
                 await injection.hold(rng.uniform(0, TRANSFER_S))
             leader = await _retry_request(injection, admin.transfer_quorum_leadership)
         return f"the last transfer made node {leader} the leader of the quorum"
+
+
+async def _create_and_delete(injection: Injection, topic: str, partitions: int, seconds: float | None = None) -> None:
+    admin, replicas = injection.target.admin, min(2, len(injection.target.ids))
+    create = partial(admin.create_topic, topic, partitions, replicas, TEST_RETENTION)
+    await _retry_request(injection, create, ErrorCode.TOPIC_ALREADY_EXISTS)
+    await injection.hold(seconds)
+    await _retry_request(injection, partial(admin.delete_topic, topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
 async def _retry_request(

@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from ottla.chaos.clients.recorded import ClientProgress
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
@@ -115,4 +114,4 @@ class FailoverCheck:
                         yield name, partition, max(served_at, start) + self._send_interval_s + limit_s
 
     def _report(self, text: str) -> None:
-        self._recorder.record(ViolationObserved(self._recorder.now(), "no-failover", text))
+        self._recorder.record_violation("no-failover", text)

@@ -8,7 +8,6 @@ from typing import Literal
 
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.faults.replicas import scrub_problem
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ADAPTATION_S
 from ottla.chaos.targets.impairments import Impairment, ImpairmentKind
 from ottla.chaos.targets.ports import NetworkTarget
@@ -207,7 +206,7 @@ class ReadErrors(HardwareFault):
         # The node treats what it could not read as damaged.
         if problem := await scrub_problem(injection.target.grpc):
             text = f"after the read errors of node {injection.nodes[0]}, {problem}"
-            injection.recorder.record(ViolationObserved(injection.recorder.now(), "unrepaired", text))
+            injection.recorder.record_violation("unrepaired", text)
         else:
             injection.owned.damaged_replicas.difference_update(replicas)
         return evidence

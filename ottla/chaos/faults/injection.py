@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer
 from ottla.chaos.faults.failover import FailoverCheck
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ReplicaDamage
@@ -68,7 +67,7 @@ class Injection:
             await RecordedConsumer(name, setup, ClientProgress(), self.recorder).read_to_end(timeout_s)
         except TimeoutError:
             text = f"a new consumer received nothing for {timeout_s:g} s during a fault of node {self.nodes[0]}"
-            self.recorder.record(ViolationObserved(self.recorder.now(), "no-recovery", text))
+            self.recorder.record_violation("no-recovery", text)
 
     async def hold(self, seconds: float | None = None) -> None:
         """Wait for the duration of the fault, or for `seconds`, unless the test is interrupted."""

@@ -12,7 +12,7 @@ from ottla.chaos.faults.failover import FailoverCheck
 from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import PlannedFault
-from ottla.chaos.history import FaultInjected, RunAborted, ViolationObserved, WarningRaised
+from ottla.chaos.history import FaultInjected, RunAborted
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import APP_ROLE, BASELINE_S, ChaosScenario, FaultMoment
@@ -195,7 +195,7 @@ class Nemesis:
                 f"The fault {fault.kind} could not affect node {nodes[0]} ({fault.role}), so it was applied to node "
                 f"{other} instead."
             )
-            self._recorder.record(WarningRaised(self._recorder.now(), text))
+            self._recorder.record_warning(text)
             fault, nodes = fault._replace(role="any"), (other,)
         if KINDS[fault.kind].occupies_nodes:
             self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
@@ -228,8 +228,7 @@ class Nemesis:
     def _warn_of_dedicated_controller(self) -> None:
         if not self._has_warned:
             self._has_warned = True
-            text = "The controller is not a broker, so its faults were left out."
-            self._recorder.record(WarningRaised(self._recorder.now(), text))
+            self._recorder.record_warning("The controller is not a broker, so its faults were left out.")
 
     async def _wait_until(self, time: float) -> None:
         await wait_for_event(self._interrupted, time - self._recorder.now())
@@ -307,6 +306,5 @@ class Nemesis:
             # A hook has failed, so the cluster is not to blame for a missing node.
             return False
         if problem := await self._observer.wait_until_healthy(self._recovery_s):
-            text = f"{self._recovery_s:g} s after the last fault, {problem}"
-            self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
+            self._recorder.record_violation("no-recovery", f"{self._recovery_s:g} s after the last fault, {problem}")
         return not problem and (self._service is None or await self._service.wait_for_recovery())

@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 from ottla.chaos.faults.injection import FaultKind, Injection
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.targets.impairments import Impairment
 from ottla.test_cluster.faults import both_ways
 from ottla.test_cluster.nodes import Action
@@ -31,7 +30,7 @@ class OffAfterOutage(FaultKind):
             await others.perform("start")
             if problem := await _wait_for_leaders(others, epochs):
                 text = f"after an outage of all nodes, while node {node} stayed off, {problem}"
-                injection.recorder.record(ViolationObserved(injection.recorder.now(), "no-recovery", text))
+                injection.recorder.record_violation("no-recovery", text)
             await injection.hold()
         finally:
             target.impair(injection.number, [])

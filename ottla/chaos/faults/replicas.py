@@ -11,7 +11,6 @@ from fnmatch import fnmatch
 from typing import NamedTuple, get_args
 
 from ottla.chaos.faults.injection import FaultKind, Injection
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 from ottla.client.admin import Admin
@@ -68,7 +67,7 @@ class DamageReplica(FaultKind):
         node, folder = replica.node, replica.folder
         if problem := await _wait_for_repair(injection, replica):
             text = f"{folder} on node {node} was not repaired in {injection.recovery_s:g} s: {problem}"
-            injection.recorder.record(ViolationObserved(injection.recorder.now(), "unrepaired", text))
+            injection.recorder.record_violation("unrepaired", text)
             return evidence
         injection.owned.damaged_replicas.discard((node, folder))
         return evidence if injection.interrupted.is_set() else f"{evidence}; the replica was repaired"

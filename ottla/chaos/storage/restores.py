@@ -149,7 +149,7 @@ class RestoreCheck:
         return wall_ms() + 1000 * (time - self._recorder.now())
 
     def _report(self, problem: str) -> None:
-        self._recorder.record(ViolationObserved(self._recorder.now(), "wrong-restore", problem))
+        self._recorder.record_violation("wrong-restore", problem)
 
     async def _check_restore(self, point: pb.RestorePoint, nodes: int) -> None:
         url, seed = self._scenario.node_config[URL_KEY], self._rng.getrandbits(32)

@@ -7,7 +7,6 @@ import random
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import suppress
 
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import StorageTopic, StorageWorkload
 from ottla.chaos.storage.replays import ReplayClient
@@ -104,7 +103,7 @@ class StorageClients:
 
     def _report(self, problem: str) -> None:
         if problem:
-            self._recorder.record(ViolationObserved(self._recorder.now(), "wrong-read", problem))
+            self._recorder.record_violation("wrong-read", problem)
 
     async def _steps(self, rate: float) -> AsyncIterator[int]:
         """Count with random pauses until the clients stop."""

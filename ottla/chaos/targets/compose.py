@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets import node_listeners
 from ottla.chaos.targets.compose_project import ComposeProject, addresses_of, docker_errors, is_one_off, service_of
@@ -181,7 +180,7 @@ class ComposeTarget(RunningTarget):
                         f"node {node} exited unexpectedly: see "
                         f"`{command_line('docker compose logs {}', self._services[node])}`"
                     )
-                    recorder.record(ViolationObserved(recorder.now(), "crash", text))
+                    recorder.record_violation("crash", text)
                 counts[node] = state["RestartCount"]
             await asyncio.sleep(WATCH_EVERY_S)
 

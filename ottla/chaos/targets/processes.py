@@ -16,7 +16,6 @@ import aiofiles
 import msgspec
 
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets import busy_process, node_process
@@ -214,7 +213,7 @@ class ProcessTarget:
         # A positive code after a signal means that a controlled shutdown has failed.
         if (not process.was_stopped or (had_joined and code > 0)) and node not in self.damaged:
             text = f"node {node} ended with code {code}: {last_lines(self._nodes[node], 1)}"
-            recorder.record(ViolationObserved(recorder.now(), "crash", text))
+            recorder.record_violation("crash", text)
 
     def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:
         self._proxy.impairments.set_fault(fault, impairments)

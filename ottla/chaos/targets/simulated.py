@@ -6,7 +6,6 @@ from typing import cast
 
 import msgspec
 
-from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, SimulatorOptions
 from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
@@ -207,7 +206,7 @@ class SimulatedTarget:
             while True:
                 self._collect_crashes()
                 while self._crashes:
-                    recorder.record(ViolationObserved(recorder.now(), "crash", self._crashes.pop(0)))
+                    recorder.record_violation("crash", self._crashes.pop(0))
                 await asyncio.sleep(CHECK_EVERY_S)
 
     async def _watch_invariants(self, recorder: HistoryRecorder) -> None:
@@ -215,7 +214,7 @@ class SimulatedTarget:
         try:
             await self.invariants.run()
         except AssertionError as error:
-            recorder.record(ViolationObserved(recorder.now(), "invariant", str(error)))
+            recorder.record_violation("invariant", str(error))
 
     def _collect_crashes(self) -> None:
         for node in self.cluster.nodes:

@@ -9,14 +9,7 @@ from ottla.chaos.clients.libraries import available_kind
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.workload import wait_while
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.history import (
-    ERROR_MAX,
-    ClientStarted,
-    DeleteRecordsOp,
-    TransactionsFinished,
-    ViolationObserved,
-    WarningRaised,
-)
+from ottla.chaos.history import ERROR_MAX, ClientStarted, DeleteRecordsOp, TransactionsFinished
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import TransactionWorkload
 from ottla.chaos.targets.ports import ChaosTarget
@@ -61,7 +54,7 @@ class TransactionClients:
         """Start all clients, and wait until each processor has committed. Raises ChaosError."""
         if self._target.sockets is None and (self._workload.late_requests or "kafka-890" in self._workload.processors):
             text = "Only the simulator has late_requests and kafka-890; librdkafka used the classic protocol."
-            self._recorder.record(WarningRaised(self._recorder.now(), text))
+            self._recorder.record_warning(text)
         self._start_readers(tasks, "reader")
         for partition, kind in enumerate(self._workload.processors):
             reader = self._readers[partition % len(self._readers)]
@@ -81,7 +74,7 @@ class TransactionClients:
             self._processing[last] = tasks.create_task(last.commit_once())
             problem = await self._wait_for_processors(self._has_ended, timeout_s)
         if last.last_commit is None:
-            recorder.record(ViolationObserved(recorder.now(), "no-recovery", f"after the last fault, {problem}"))
+            recorder.record_violation("no-recovery", f"after the last fault, {problem}")
         else:
             values = {write.value for write in last.last_commit.writes}
             self._start_readers(tasks, "final-reader")
