@@ -153,6 +153,11 @@ class Consumer:
         return group or self._reader.last_error
 
     @property
+    def in_group(self) -> bool:
+        """Return whether the consumer has a `group_id`."""
+        return self._group is not None
+
+    @property
     def group_session(self) -> GroupSession:
         """Internal: lets a transaction commit this consumer's positions. Raises ClientError without a `group_id`."""
         self._check()
