@@ -9,23 +9,21 @@ from functools import partial
 from typing import Any
 
 from ottla.client.batches import RECORD_OVERHEAD, Batch
-from ottla.client.blocking.sent_record import PendingFutures, SentRecord
+from ottla.client.blocking.sent_record import Arguments, PendingFutures, SentRecord
 from ottla.client.channels import BrokerChannels, process_channels
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import ClosedError
 from ottla.client.producer import Producer
 from ottla.records.record import Header
 
-RECORDS_PER_STEP = 500
-"""How many records the loop takes before it runs other tasks."""
+RECORDS_PER_STEP = 2000
+"""How many records the loop takes before it runs other tasks. It then loses the GIL to a sending thread for 5 ms, and
+must take more than that thread queues meanwhile. Otherwise the queue fills the buffer, while batches leave half empty.
+"""
 POLL_INTERVAL_S = 0.001
 """While records arrive, the loop polls for more: waking it for each record would make the threads alternate."""
 FUTURE_BYTES = 200
 """The overhead of a record's future, in bytes."""
-
-
-_Arguments = tuple[str, int, bytes | None, bytes | None, int | None, Sequence[Header], int | None, DeliveryTime | None]
-"""Those of `Producer.send_now`."""
 
 
 class Handover:
@@ -34,7 +32,7 @@ class Handover:
     def __init__(self, producer: Producer, loop: asyncio.AbstractEventLoop) -> None:
         self._producer = producer
         self._loop = loop
-        self._queue: deque[tuple[SentRecord, _Arguments]] = deque()
+        self._queue: deque[SentRecord] = deque()
         self._sent: set[Batch] = set()
         self._lock = threading.RLock()
         self._room = threading.Condition(self._lock)
@@ -74,16 +72,15 @@ class Handover:
         """
         size = self._producer.checked_size(key, value, headers)
         self._producer.check_fits(topic, partition, size)
-        future = SentRecord(self._pending_futures)
         if timestamp_ms is None and due is None:
             timestamp_ms = time.time_ns() // 1_000_000
-        record = future, (topic, size, key, value, partition, headers, timestamp_ms, due)
+        future = SentRecord(self._pending_futures, (topic, size, key, value, partition, headers, timestamp_ms, due))
         with self._lock:
             if self._is_full():
                 self._wait_for_room()
             if self._closed:
                 raise ClosedError("this producer was stopped")
-            self._queue.append(record)
+            self._queue.append(future)
             self._held_bytes += size + RECORD_OVERHEAD + FUTURE_BYTES
             wake, self._awake = not self._awake, True
         if wake:
@@ -166,7 +163,9 @@ class Handover:
         released_bytes = 0
         count = min(RECORDS_PER_STEP, len(self._queue))
         for _ in range(count):
-            future, arguments = self._queue.popleft()
+            future = self._queue.popleft()
+            arguments, future.arguments = future.arguments, None
+            assert arguments is not None
             released_bytes += arguments[1] + RECORD_OVERHEAD
             if not self._append(future, arguments):
                 released_bytes += FUTURE_BYTES
@@ -174,7 +173,7 @@ class Handover:
             self._release_memory(released_bytes)
         return count
 
-    def _append(self, future: SentRecord, arguments: _Arguments) -> bool:
+    def _append(self, future: SentRecord, arguments: Arguments) -> bool:
         """Pass a record to the producer. Return whether it was accepted."""
         if not future.take_from_queue():
             return False

@@ -1,12 +1,17 @@
 """The result of `ottla.sync.Producer.send`: a concurrent.futures.Future that is cheap until it is used."""
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Any
 
 from ottla.client.batches import Batch, Delivery, RecordMetadata
+from ottla.client.delayed.due import DeliveryTime
 from ottla.client.unreported_failures import UnreportedFailures
+from ottla.records.record import Header
+
+Arguments = tuple[str, int, bytes | None, bytes | None, int | None, Sequence[Header], int | None, DeliveryTime | None]
+"""Those of `Producer.send_now`."""
 
 
 class PendingFutures:
@@ -40,9 +45,11 @@ class SentRecord(Future[RecordMetadata]):
     access.
     """
 
-    __slots__ = ("_delivery", "_error", "_is_initialized", "_is_taken", "_pending")
+    __slots__ = ("_delivery", "_error", "_is_initialized", "_is_taken", "_pending", "arguments")
 
-    def __init__(self, home: PendingFutures) -> None:
+    def __init__(self, home: PendingFutures, arguments: Arguments) -> None:
+        self.arguments: Arguments | None = arguments
+        """Internal: the record while it is queued. A pair of both would be more work for the garbage collector."""
         self._pending = home
         self._is_initialized = self._is_taken = False
         self._delivery: Delivery | None = None
