@@ -1,7 +1,7 @@
 """Times each operation through each interface: `python -m benchmarks.interfaces`. It needs an idle machine.
 
-kcat takes part if it is on the PATH. Topics have six partitions, and each record has its own key. A row handles between
-200 and 200,000 small records, and at most 2,000 large ones.
+kcat takes part if it is on the PATH. Topics have six partitions, and each record has its own key. A row handles up to
+200,000 small records, and at most 2,000 large ones.
 """
 
 import argparse
@@ -16,6 +16,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cache, partial
+from math import ceil
 from pathlib import Path
 
 from benchmarks.compare import progress, rounded
@@ -45,6 +46,8 @@ CASES = (
     Case("write many", "`Publish` of 100, HTTP", partial(calls.publish, batch=100, over_http=True), SOME // 3),
     _command("write many", "`ottla produce`", commands.produce),
     _command("write many", "kcat", partial(commands.produce, with_kcat=True)),
+    _command("start and write one", "`ottla produce`", commands.produce, records=1),
+    _command("start and write one", "kcat", partial(commands.produce, with_kcat=True), records=1),
     Case("write and wait", "`Producer`", libraries.send_and_wait, SINGLE),
     Case("write and wait", "`sync.Producer`", libraries.send_and_wait_blocking, SINGLE),
     Case("write and wait", "aiokafka", partial(libraries.send_with_aiokafka, waits=True), SINGLE),
@@ -81,6 +84,8 @@ CASES = (
     Case("acknowledge each", "`Consume`", calls.consume, SOME),
     _secure("acknowledge each", "`Consume`, TLS", calls.consume, SOME),
     Case("acknowledge each", "`Pull` of 100", partial(calls.pull, batch=100), SOME // 3),
+    # `Consume` does not wait for each commit, so only this row is comparable with it.
+    Case("acknowledge each", "`Pull` of 100, 16 workers", partial(calls.pull, batch=100, workers=16), SOME),
     Case("acknowledge each", "`Pull` of 100, HTTP", partial(calls.pull, batch=100, over_http=True), SOME // 3),
     Case("one job at a time", "`Pull`", calls.pull, SINGLE),
     _secure("one job at a time", "`Pull`, TLS", calls.pull, SINGLE),
@@ -108,7 +113,7 @@ def _backlog(cluster: LocalCluster, size: int, count: int) -> Trial:
 
 def _measure(case: Case, cluster: LocalCluster, size: int, scale: float) -> Trial:
     most = BULK if size == SMALL_BYTES else LARGE_COUNT
-    trial = replace(_backlog(cluster, size, round(most * scale)), count=round(min(case.records, most) * scale))
+    trial = replace(_backlog(cluster, size, ceil(most * scale)), count=ceil(min(case.records, most) * scale))
     # gRPC's asyncio API supports only one loop, which the blocking clients need, too.
     if inspect.iscoroutinefunction(case.run):
         background.run_blocking(case.run(trial))

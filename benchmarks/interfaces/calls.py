@@ -10,6 +10,7 @@ import httpx
 from google.protobuf import json_format
 
 from benchmarks.interfaces.trial import Trial, new_name
+from ottla.common.concurrency import run_until_first_ends
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
@@ -91,9 +92,10 @@ async def publish_conditional(trial: Trial, *, over_http: bool = False) -> None:
                 await call("PublishConditional", pb.PublishConditionalRequest(publish=publish, cursor=last.cursor))
 
 
-async def pull(trial: Trial, *, over_http: bool = False, batch: int = 1) -> None:
-    """Take jobs and acknowledge them, in one worker. The time begins after the first job."""
+async def pull(trial: Trial, *, over_http: bool = False, batch: int = 1, workers: int = 1) -> None:
+    """Let each worker take jobs and acknowledge them. The time begins after the first job."""
     request = pb.PullRequest(group=new_name(), topics=[trial.filled], max_records=1, max_wait_ms=10_000)
+    done = 0
     async with _caller(trial, over_http=over_http) as call:
 
         async def work() -> int:
@@ -101,11 +103,18 @@ async def pull(trial: Trial, *, over_http: bool = False, batch: int = 1) -> None
             await call("Acknowledge", pb.AcknowledgeRequest(group=request.group, ack=ack_ids))
             return len(ack_ids)
 
+        async def work_in_turn() -> None:
+            nonlocal done
+            while done < trial.count:
+                count = await work()
+                done += count
+
         await work()
-        left, request.max_records = trial.count, batch
+        request.max_records = batch
         with trial.timed():
-            while left > 0:
-                left -= await work()
+            # The other workers may be waiting for jobs that will never come.
+            await run_until_first_ends(*(work_in_turn() for _ in range(workers)))
+        trial.count = done
 
 
 async def consume(trial: Trial) -> None:

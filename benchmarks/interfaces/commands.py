@@ -1,20 +1,31 @@
-"""The cases of commands. Their time includes the start of the process."""
+"""The cases of commands. The time of a writing one includes its start, as nothing shows when that has ended."""
 
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.interfaces.trial import Trial
+from benchmarks.interfaces.trial import LIBRDKAFKA_QUEUE, Trial
+
+PIPE_BYTES = 1 << 16
 
 
-def _run(trial: Trial, *command: str | Path) -> None:
-    with trial.timed():
-        subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+def _ottla(trial: Trial, *arguments: str | Path) -> list[str | Path]:
+    return [sys.executable, "-m", "ottla", *arguments, "--bootstrap", trial.cluster.bootstrap]
 
 
-def _ottla(trial: Trial, *arguments: str | Path) -> None:
-    _run(trial, sys.executable, "-m", "ottla", *arguments, "--bootstrap", trial.cluster.bootstrap)
+def _time_output(trial: Trial, command: Sequence[str | Path]) -> None:
+    """Measure from the first to the last line, as with the records of a library."""
+    with subprocess.Popen(command, stdout=subprocess.PIPE, bufsize=0) as process:
+        assert process.stdout is not None
+        process.stdout.read(1)
+        left = trial.count
+        with trial.timed():
+            while left and (output := process.stdout.read(PIPE_BYTES)):
+                left -= output.count(b"\n")
+    if process.returncode:
+        raise subprocess.CalledProcessError(process.returncode, command)
 
 
 def produce(trial: Trial, *, with_kcat: bool = False) -> None:
@@ -23,17 +34,18 @@ def produce(trial: Trial, *, with_kcat: bool = False) -> None:
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "lines")
         file.write_bytes(b"".join(b"%b:%b\n" % (key, trial.value) for key in trial.new_keys()))
-        if with_kcat:
-            _run(trial, "kcat", "-P", "-b", trial.kafka, "-t", topic, "-K:", "-l", file)
-        else:
-            _ottla(trial, "produce", topic, "-k", ":", "-f", file)
+        kcat = ["kcat", "-P", "-b", trial.kafka, "-t", topic, "-K:", "-l", str(file)]
+        with trial.timed():
+            subprocess.run(kcat if with_kcat else _ottla(trial, "produce", topic, "-k", ":", "-f", file), check=True)
 
 
 def consume(trial: Trial, *options: str) -> None:
     """Print the records of a topic."""
-    _ottla(trial, "consume", trial.filled, "--from-beginning", "-n", str(trial.count), *options)
+    _time_output(trial, _ottla(trial, "consume", trial.filled, "--from-beginning", "-n", str(trial.count), *options))
 
 
 def consume_with_kcat(trial: Trial) -> None:
     """Do the same as `consume`."""
-    _run(trial, "kcat", "-C", "-q", "-b", trial.kafka, "-t", trial.filled, "-c", str(trial.count))
+    # kcat writes its last lines when it ends, which waits for its last fetch.
+    kcat = ["kcat", "-C", "-q", "-X", "=".join(LIBRDKAFKA_QUEUE), "-X", "fetch.wait.max.ms=10"]
+    _time_output(trial, [*kcat, "-b", trial.kafka, "-t", trial.filled, "-c", str(trial.count)])

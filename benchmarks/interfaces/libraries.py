@@ -7,7 +7,7 @@ import aiokafka
 import confluent_kafka
 
 import ottla
-from benchmarks.interfaces.trial import Trial, new_name
+from benchmarks.interfaces.trial import LIBRDKAFKA_QUEUE, Trial, new_name
 from ottla import sync
 
 WARM_UP = b"warm-up"
@@ -103,7 +103,7 @@ def consume_blocking(trial: Trial) -> None:
 def consume_with_confluent(trial: Trial) -> None:
     """Do the same as `consume`."""
     settings = {"bootstrap.servers": trial.kafka, "group.id": new_name(), "auto.offset.reset": "earliest"}
-    with confluent_kafka.Consumer(settings) as consumer:
+    with confluent_kafka.Consumer(settings | dict([LIBRDKAFKA_QUEUE])) as consumer:
         consumer.subscribe([trial.filled])
         consumer.poll()
         with trial.timed():

@@ -11,6 +11,8 @@ from ottla import ClientConfig, sync
 from ottla.local.cluster import LocalCluster
 
 PARTITIONS = 6
+LIBRDKAFKA_QUEUE = "queued.min.messages", "1000000"
+"""With the default of 100,000, librdkafka stops fetching for a second whenever the program is that far behind."""
 
 
 @dataclass
