@@ -42,7 +42,7 @@ class _RetryLog:
         self.partition = partition
         self.end = partition.high_watermark
         self.next_offset = partition.log.local_start_offset
-        self.rests_from_ms: float | None = None if self.next_offset < self.end else 0
+        self.rests_from_ms: int | None = None if self.next_offset < self.end else 0
         """None until the last record is read."""
         self.ready_ms: array[int] | None = None
         """When each job is ready, sorted. None until the whole log is read."""
@@ -101,8 +101,9 @@ class StoredRetries:
             else:
                 await self._replay_more(log)
         except (OttlaError, ValueError, OverflowError):
-            # The count stays unknown. `ottla retries list` reads the log itself, and shows the error.
-            log.rests_from_ms, self._replay = float("inf"), None
+            # The count is unknown until a later try. `ottla retries list` reads the log itself, and shows the error.
+            log.rests_from_ms, log.next_offset = now_ms + REST_MS, log.partition.log.local_start_offset
+            self._replay = None
 
     async def _replay_more(self, log: _RetryLog) -> None:
         _, state = self._replay = self._replay or (log, RetryLogState())

@@ -24,6 +24,7 @@ from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.node.node_sampling import observe_broker
 from ottla.retries.core.partition_work import CALLS_MAX
 from ottla.retries.core.retry_log_state import RetryLogState
+from ottla.storage.errors import LogOfflineError
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.queues import GROUP, job_queue, next_records
@@ -158,6 +159,17 @@ async def test_redriven_jobs_and_retries_that_are_due_are_ready(has_owner):
         assert has_owner or "3 jobs are ready. Start a worker." in diagnose(await views.described())[0]
         assert "no lag" not in str(diagnose(await views.described()))
         assert sorted(await queue.work(max_wait_ms=1000)) == ["behind", "rejected", "soon"]
+
+
+async def test_a_retry_log_that_could_not_be_read_is_counted_later(monkeypatch):
+    async with watched("later") as (queue, views):
+        await queue.nack(await queue.pull(), delay_ms=3_600_000)
+        await until_idle(queue)
+        with monkeypatch.context() as patch:
+            patch.setattr(stored_retries, "read_without_blocking", Mock(side_effect=LogOfflineError("offline")))
+            assert (await views.described()).queue.figures.retries is None
+        await asyncio.sleep(stored_retries.REST_MS / 1000)
+        assert await views.counts() == (0, 0, 1, 0)
 
 
 async def test_a_retry_that_waits_for_a_busy_handler_is_ready():
