@@ -63,19 +63,22 @@ def _replaced(text: str) -> str:
 
 
 async def schedule_topic(group: str, function: str, names: TopicNames, logs: _Logs) -> str:
-    """Return the topic of a function's runs: the old one, if the group has used a retry log for it.
+    """Return the topic of a function's runs: the old one, if the group has used a retry log only for that.
 
     The old name alone proves nothing, because today it can be another group's. Raises what `logs` raises in an outage.
     """
     old, todays = old_name(f"{group}.{function}", "schedule"), names.schedule(group, function)
-    retry_log = names.retry_log(group, old)
-    try:
-        is_used = old != todays and await logs.topic_id(retry_log) and await logs.end(retry_log, 0)
-    except OttlaError as error:
-        if error.code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
-            raise
-        return todays
-    return old if is_used else todays
+
+    async def is_used(topic: str) -> bool:
+        retry_log = names.retry_log(group, topic)
+        try:
+            return bool(await logs.topic_id(retry_log) and await logs.end(retry_log, 0))
+        except OttlaError as error:
+            if error.code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
+                raise
+            return False
+
+    return old if old != todays and await is_used(old) and not await is_used(todays) else todays
 
 
 def unclear_topics(old: OldMetadata) -> list[str]:
