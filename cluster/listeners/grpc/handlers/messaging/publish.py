@@ -152,7 +152,7 @@ def blame_clocks(error: OttlaError, publishes: Sequence[PartitionPublish]) -> Ot
     if error.code is not ErrorCode.INVALID_TIMESTAMP or not publishes or publishes[0].has_own_times:
         return error
     # Nodes adopt a new time one after another, and a repeated request gets new timestamps.
-    return PublishNotConfirmedError(f"this node and the leader disagree about the time: repeat the request ({error})")
+    return PublishNotConfirmedError(f"the leader has refused the time of this node: repeat the request ({error})")
 
 
 def publish_response(publishes: Sequence[PartitionPublish], offsets: Sequence[int]) -> pb.PublishResponse:
