@@ -9,10 +9,10 @@ import h11
 
 from ottla.cluster.limits.body_budget import BodyBudget
 from ottla.cluster.limits.item_limits import TooManyItemsError
+from ottla.cluster.limits.request_progress import PROGRESS_CHECK_S, PROGRESS_DEADLINE_S
 from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
-from ottla.cluster.listeners.progress import PROGRESS_CHECK_S, PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import Caller
 from ottla.common.concurrency import wait_for_futures
 

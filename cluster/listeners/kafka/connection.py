@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, Literal, Protocol, cast
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.limits.receive_budget import ReceiveBudget
+from ottla.cluster.limits.request_progress import PROGRESS_DEADLINE_S
 from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace, is_librdkafka
@@ -23,7 +24,6 @@ from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
-from ottla.cluster.listeners.progress import PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal, client_host
 from ottla.cluster.services.failed_batches import new_connection_id

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from ottla.cluster.clocks.loop_clock import LoopClock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.limits.receive_budget import ReceiveBudget
+from ottla.cluster.limits.request_progress import PROGRESS_CHECK_S
 from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.certified_connection import CertifiedConnection
@@ -17,7 +18,6 @@ from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslConnection
 from ottla.cluster.listeners.listener_security import ListenerSecurity
-from ottla.cluster.listeners.progress import PROGRESS_CHECK_S
 from ottla.cluster.ports import ListeningPort
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.endpoints import Endpoint

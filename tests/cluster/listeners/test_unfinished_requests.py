@@ -9,12 +9,12 @@ import pytest
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.limits.body_budget import FREE_BYTES, BodyBudget
+from ottla.cluster.limits.request_progress import PROGRESS_CHECK_S, PROGRESS_DEADLINE_S
 from ottla.cluster.listeners.http.peer import HttpPeer, HttpPeerError
 from ottla.cluster.listeners.kafka import connection as kafka_connection
 from ottla.cluster.listeners.kafka import server
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener, KafkaServer
-from ottla.cluster.listeners.progress import PROGRESS_CHECK_S, PROGRESS_DEADLINE_S
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.settings.endpoints import Endpoint
 from tests.support.clocks import skip_loop_time
