@@ -12,7 +12,7 @@ from ottla.records.transactions import AbortedBatches
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
 
 READ_BYTES = (1, 1, 4 << 10, *[128 << 10] * 64)
-"""The reads of one search. Usually the first or the second batch ends it."""
+"""The sizes of the reads of one search; 1 reads one batch. Usually the first or the second batch ends it."""
 
 
 class NextRecord(Struct, frozen=True, array_like=True):

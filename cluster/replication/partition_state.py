@@ -93,7 +93,7 @@ class FollowerProgress(msgspec.Struct):
     """
     mark_ms: int = 0
     no_room: bool = False
-    """It has reported a full disk and has not resubscribed since."""
+    """It has reported a full disk and has not subscribed with room for records since."""
     local_start_offset: int = 0
     """Its log start when it subscribed. This is above the leader's if the leader has missed a deletion."""
     durable_start_offset: int = 0
@@ -417,10 +417,10 @@ class LeaderState(msgspec.Struct):
                 self.followers[replica] = FollowerProgress(caught_up_ms=now_ms)
 
     def advance_high_watermark(self) -> bool:
-        """Set the high watermark to the smallest durable end in the maximal ISR; it never decreases.
+        """Set the high watermark to the smallest durable end in the maximal ISR and `awaited`; it never decreases.
 
-        It does not move while fewer than `min.insync.replicas` are in sync (KIP-966): records that only one node
-        holds would be lost with it.
+        It does not move while it `is_held`, or while fewer than `min.insync.replicas` are in sync (KIP-966): records
+        that only one node holds would be lost with it.
         """
         if self.is_held:
             return False

@@ -7,9 +7,9 @@ partition is in one of four states:
     due          `_send` sends Subscribe with the end and the last epoch of the log   subscribed
     subscribed   PartitionData with batches: append them, and request a flush.        subscribed
                  After the flush, `_send` sends a ReplicaAck
-                 PartitionData with `diverged_at`                                     diverged
+                 PartitionData with `diverged_at`, `purge` or `superseding_offset`    diverged
                  an error of the leader, or of the append                             paused
-    diverged     `_truncate_diverged` removes the records that the leader lacks       due
+    diverged     `_resolve_divergences` truncates, begins a copy, or stores the end   due
     paused       a timer runs; repeated errors make it longer                         due
 
 When the leader's log starts later, `_store_starts` makes that durable, and a ReplicaAck says so.
@@ -101,9 +101,9 @@ class _FollowedPartition(msgspec.Struct, eq=False):
     """Whether records were refused because the disk is full."""
     retry_timer: asyncio.TimerHandle | None = None
     purge_number: int = -1
-    """As in `Subscribe`."""
+    """The leader's `Purge.number` when this log began its copy in this epoch; -1 if it has begun none."""
     superseding_offset: int = 0
-    """As in `Subscribe`."""
+    """The leader's superseding end (`replica_compaction`), once it is durable here."""
     gets_records: bool = False
     """Whether the current subscription asks for records. Only then does the leader send its superseding end."""
 
@@ -149,11 +149,11 @@ class ReplicaFetcher:
         self._by_number: dict[int, _FollowedPartition] = {}  # The followed partitions whose `number` is not 0.
         self._last_number = 0  # It only grows, also across streams.
         self._to_subscribe: dict[TopicIdPartition, None] = {}  # The due ones; a subset of `_following`, like `_to_ack`.
-        self._to_unsubscribe: list[int] = []
+        self._to_unsubscribe: list[int] = []  # Ended subscriptions, of which the leader does not know yet.
         self._to_ack: dict[TopicIdPartition, None] = {}
         self._no_room: list[int] = []  # The subscriptions to report as ended by a full disk.
-        self._is_broker_epoch_due = False
-        self._is_keepalive_due = False
+        self._is_broker_epoch_due = False  # The next frame must carry a new broker epoch.
+        self._is_keepalive_due = False  # The next frame is sent even if it is empty.
         self._appended_bytes = 0  # All batches received on this stream, also those that were dropped.
         self._reported_appended_bytes = 0  # What the leader knows of these; it reopens its window by them.
         self._wake = asyncio.Event()

@@ -2,7 +2,8 @@
 
 It keeps its own records, and fills the offsets that it lacks with empty batches. The metadata lists these gaps first,
 so that readers get their records from the store. All this needs only the metadata, never the store.
-A partial copy of a compacted log continues after its purged offset and its superseding end in the same way.
+In the same way, a partial copy of a compacted log continues after its superseding end (`replica_compaction` defines
+both), and after its *purged offset*, before which tombstones may have been removed.
 """
 
 from collections.abc import Sequence
@@ -31,9 +32,10 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
     log, remote, epoch = partition.log, partition.remote, registration.leader_epoch
     missing = range(log.log_end_offset, remote.start_offset if remote.is_downloading else remote.end_offset)
     is_restored = log.local_start_offset == log.log_end_offset and remote.restored_ms and not registration.unclean_epoch
+    are_missing_deleted = missing.stop == remote.start_offset
     if remote.state is RemoteState.SEARCHING:
         return False
-    if missing and (missing.stop == remote.start_offset or is_restored):
+    if missing and (are_missing_deleted or is_restored):
         _discard_log(partition, missing.stop)
     elif partition.topic in RESERVED_TOPICS:
         # Coordinators read only the local log. After an unclean election, it replaces the backup.
@@ -42,6 +44,7 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
     elif diverged_offset(partition, registration.unclean_epoch) is not None or (
         missing and (remote.leader_epoch != epoch or remote.without_gaps(missing))
     ):
+        # The log contradicts the store, or the metadata does not list its gap for this epoch yet.
         return False
     else:
         _fill(partition, missing, epoch, now_ms)
@@ -49,7 +52,8 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
         _count_as_committed(partition, min(missing.start, missing.stop))
     # An unclean election may choose a partial copy, which lacks records whose tombstones or newer values were beyond
     # its end. Replicas that still have such records must end before its purged offset, and those that have copied it
-    # again must not. The empty batches raise that offset to the superseding end. A download brings these offsets.
+    # again must not. The empty batches raise that offset to the superseding end. A log that is being downloaded
+    # gets both offsets from the store instead.
     if not remote.is_downloading:
         is_only_eligible = len(registration.isr) + len(registration.elr) == 1
         if partition.compaction.may_have_lost_superseding_records(partition.unclean_epoch) and is_only_eligible:

@@ -37,7 +37,7 @@ class RetryTopics:
         attempts: The total number of calls of the handler.
         backoff: The delays, as for `Retry`; by default one second.
         suffix_with_delay: Topic names end with their delay in milliseconds, as in `orders-retry-1000`, instead of a
-            number.
+            number. That needs a `backoff` whose delays all differ.
         non_retryable: Exceptions after which a record goes to `-dlt` at once.
         retry_topic_suffix: As in Spring: "-mail-retry" gives `orders-mail-retry-0`.
         dlt_topic_suffix: The suffix of the dead-letter topic.
@@ -123,7 +123,7 @@ class RetryTopicStep(NamedTuple):
             ("kafka_exception-fqcn", reason.exception.encode()),
             ("kafka_exception-message", reason.message.encode()),
             ("kafka_exception-stacktrace", reason.trace.encode()),
-            (ATTEMPTS, struct.pack(">i", self.number + 2)),
+            (ATTEMPTS, struct.pack(">i", self.number + 2)),  # The next attempt, counted from 1.
             (DUE, _java_big_integer(due_ms)),
         ]
         # In the main topic, such headers are those of another record that was forwarded there.
