@@ -57,8 +57,8 @@ OPEN_ACCEPTS = 128
 """Each of the core's queues passes on this many new calls before the loop must ask for more."""
 MAX_CALLS_IN_CORE, MAX_S_IN_CORE = 1024, 1
 """The limits of each of these queues. In an overload all calls wait this long."""
-MAX_CALLS_IN_WAVE = 4096
-"""This many calls of a queue may have arrived before the loop takes them, if there is memory for them."""
+WAVE_CALLS, MAX_CALLS_IN_WAVE = 192, 4096
+"""A loop that is behind with this many calls makes room for that many. Doing so always would slow it by a tenth."""
 REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S = 1024, 2, 0.01
 """The lasting rate of refusals takes a thirtieth of the loop. The ticks of a busy loop are further apart."""
 WATCH_S = 0.5
@@ -275,8 +275,9 @@ class BurstServer:
             while self._handle_event(polled.pop() if polled else self._queue.poll(WITHOUT_WAITING)):
                 events += 1
                 if events >= BURST_EVENTS + len(self._unstarted) or real_time.perf_counter() >= end_s:
-                    for accepts in self._accepts:
-                        accepts.expect_many(self._max_open_accepts)
+                    if max([len(self._unstarted), *(len(each.calls) for each in self._queues.values())]) > WAVE_CALLS:
+                        for accepts in self._accepts:
+                            accepts.expect_many(self._max_open_accepts)
                     break
             for _ in range(min(len(self._unstarted), BURST_STREAMS)):
                 call = self._unstarted.popleft()

@@ -145,7 +145,7 @@ async def test_refusals_have_a_budget_and_the_core_cancels_the_rest_of_a_flood_b
 
 
 async def test_a_wave_of_calls_that_exceeds_the_queue_of_the_core_is_served(monkeypatch) -> None:
-    for name, value in {"MAX_CALLS_IN_CORE": 2, "OPEN_ACCEPTS": 2, "BURST_EVENTS": 1}.items():
+    for name, value in {"MAX_CALLS_IN_CORE": 2, "OPEN_ACCEPTS": 2, "BURST_EVENTS": 1, "WAVE_CALLS": 0}.items():
         monkeypatch.setattr(transport, name, value)
     async with busy_node(1000) as node:
         publish = node.method("Publish")
