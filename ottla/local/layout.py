@@ -19,6 +19,7 @@ from typing import Any
 
 import msgspec
 
+from ottla.certificates.secret_files import write_private
 from ottla.cluster.settings.node_config import load
 from ottla.cluster.settings.sources import environment_name
 from ottla.common.commands import command_line
@@ -160,7 +161,7 @@ def write_configs(
     security.hide_from_git()
     for node, values in zip(new_nodes, contents, strict=True):
         lines = [f"{json.dumps(key)} = {json.dumps(value)}" for key, value in values.items()]
-        node.config.write_text("\n".join(lines) + "\n", encoding="utf-8")
+        write_private(node.config, "\n".join(lines) + "\n")
     if secure:
         login = security.admin_login(
             ",".join(node.grpc for node in new_nodes), ",".join(node.kafka for node in new_nodes)

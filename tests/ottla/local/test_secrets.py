@@ -42,6 +42,13 @@ def test_new_folders_are_ignored_as_a_whole(project: Path, secure: bool) -> None
     assert addable(project) == set()
 
 
+def test_other_users_cannot_read_the_settings_of_a_node(tmp_path: Path) -> None:
+    (node,) = write_configs(
+        tmp_path, 1, 19090, {"console.schema.registry.url": "http://u:tiger@registry"}, secure=False
+    )
+    assert node.config.stat().st_mode & 0o077 == 0
+
+
 def test_a_project_keeps_its_own_files_and_rules(project: Path) -> None:
     (project / ".gitignore").write_bytes(b"*.tmp")
     for name in ("app.py", "scratch.tmp"):
