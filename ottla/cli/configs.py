@@ -1,11 +1,15 @@
 """`ottla cluster configs`, `ottla topics configs` and `ottla groups configs`: show and change settings at runtime."""
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
 import typer
 
 from ottla.cli import params, reports, runner
+from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
+from ottla.client.errors import NoBrokerError
 from ottla.v1 import admin_pb2
 
 Set = Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Set a value. Can be repeated.")]
@@ -36,7 +40,7 @@ def broker_configs(
     Example: ottla cluster configs --set log.retention.ms=3600000 --unset num.partitions
 
     Sources in order of precedence: broker (this one), cluster (all brokers), static (the node's file, environment and
-    --set), default. Static values are only known to the broker itself: use --broker to see them.
+    --set), default. Where the nodes' static values differ, the value names each node.
     """
     resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER, name="" if broker is None else str(broker))
     whose = "all brokers" if broker is None else f"broker {broker}"
@@ -57,7 +61,7 @@ def show_or_change(
     changes = params.parse_assignments("--set", set_)
 
     if not changes and not unset:
-        _print(runner.ask_admin(bootstrap, lambda admin: admin.configs(resource)), json=json)
+        _print(runner.ask_admin(bootstrap, lambda admin: _entries(admin, resource)), json=json)
         return
     runner.ask_admin(bootstrap, lambda admin: admin.alter_configs(resource, set_=changes, unset=unset))
     reports.report(
@@ -66,6 +70,30 @@ def show_or_change(
         *(f"set {key}={value} for {whose}" for key, value in changes.items()),
         *(f"unset {key} for {whose}" for key in unset),
     )
+
+
+async def _entries(admin: Admin, resource: admin_pb2.ConfigResource) -> list[admin_pb2.ConfigEntry]:
+    """Return a resource's settings. For all brokers, the nodes' static values replace the defaults that they hide."""
+    entries = await admin.configs(resource)
+    if resource.type != admin_pb2.RESOURCE_TYPE_BROKER or resource.name:
+        return entries
+    node_ids = [broker.node_id for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
+    static: defaultdict[str, dict[int, str]] = defaultdict(dict)
+    for node_id in node_ids:
+        try:
+            own = await admin.configs(admin_pb2.ConfigResource(type=resource.type, name=str(node_id)))
+        except NoBrokerError as error:
+            echo(f"warning: the static settings of node {node_id} are unknown: {error}", err=True)
+            continue
+        for entry in own:
+            if entry.source == admin_pb2.CONFIG_SOURCE_STATIC:
+                static[entry.name][node_id] = entry.value
+    for entry in entries:
+        if values := static.get(entry.name):
+            is_uniform = len(values) == len(node_ids) and len(set(values.values())) == 1
+            by_node = ", ".join(f"node {node_id}: {value}" for node_id, value in values.items())
+            entry.source, entry.value = admin_pb2.CONFIG_SOURCE_STATIC, values[node_ids[0]] if is_uniform else by_node
+    return entries
 
 
 def _print(entries: Sequence[Any], *, json: bool) -> None:

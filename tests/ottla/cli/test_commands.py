@@ -168,9 +168,9 @@ def test_settings_of_all_brokers_and_of_one(ottla: Ottla) -> None:
     assert source("", key)[1] == "default"
 
 
-@pytest.mark.parametrize("broker", [1, 2, 3, 4])
-def test_a_broker_is_asked_itself_what_its_file_says(ottla: Ottla, broker: int) -> None:
-    rows = ottla(f"cluster configs --broker {broker} --json").facts
+@pytest.mark.parametrize("option", ["", *(f"--broker {broker}" for broker in (1, 2, 3, 4))])
+def test_a_broker_is_asked_itself_what_its_file_says(ottla: Ottla, option: str) -> None:
+    rows = ottla(f"cluster configs {option} --json").facts
     found = next(row for row in rows if row["name"] == "log.roll.ms")
     assert found == {"name": "log.roll.ms", "value": "86400000", "source": "static"}
 
