@@ -59,13 +59,14 @@ def _no_members(group: GroupDescription) -> Iterable[str]:
     since = _state_age(group)
     if not group.is_share and not any(partition.committed >= 0 for partition in group.partitions):
         yield f"The group has no members{since} and no committed offsets."
+    elif group.queue is not None and (ready := group.queue.figures.ready or 0) > group.lag:
+        # Retries and redriven jobs lie before the committed offsets.
+        yield f"The group has no members{since}, and {counted(ready, 'job is', 'jobs are')} ready. Start a worker."
     elif group.lag:
         yield (
             f"The group has no members{since}, and its lag is {counted(group.lag, 'record')}. Start a "
             f"{'share consumer' if group.is_share else 'consumer'} with group id {group.group_id}."
         )
-    elif group.queue is not None and (ready := group.queue.figures.ready):
-        yield f"The group has no members{since}, and {counted(ready, 'job is', 'jobs are')} ready. Start a worker."
     elif group.known_lag is None:
         yield f"The group has no members{since}, and its lag is unknown."
     else:
@@ -165,7 +166,7 @@ def _retrying(group: GroupDescription) -> Iterable[str]:
     if waiting and not in_retry_log:
         why = (
             f": `{command_line('ottla retries list {}', group.group_id)}`"
-            " shows a record after its third failure, by default"
+            " shows only those that have failed three times, or wait for over five seconds"
         )
     if waiting:
         yield f"{counted(waiting, 'record is', 'records are')} waiting for a retry{when}{why}."
