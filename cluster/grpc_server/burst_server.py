@@ -58,7 +58,7 @@ OPEN_ACCEPTS = 128
 MAX_CALLS_IN_CORE, MAX_S_IN_CORE = 1024, 1
 """The limits of each of these queues. In an overload all calls wait this long."""
 WAVE_CALLS, MAX_CALLS_IN_WAVE = 192, 4096
-"""A loop that is behind with this many calls makes room for that many. Doing so always would slow it by a tenth."""
+"""Above WAVE_CALLS open calls, a late loop makes room for a wave. Doing so always would slow it by a tenth."""
 REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S = 1024, 2, 0.01
 """The lasting rate of refusals takes a thirtieth of the loop. The ticks of a busy loop are further apart."""
 WATCH_S = 0.5
@@ -275,9 +275,7 @@ class BurstServer:
             while self._handle_event(polled.pop() if polled else self._queue.poll(WITHOUT_WAITING)):
                 events += 1
                 if events >= BURST_EVENTS + len(self._unstarted) or real_time.perf_counter() >= end_s:
-                    if max([len(self._unstarted), *(len(each.calls) for each in self._queues.values())]) > WAVE_CALLS:
-                        for accepts in self._accepts:
-                            accepts.expect_many(self._max_open_accepts)
+                    self._make_room_for_wave()
                     break
             for _ in range(min(len(self._unstarted), BURST_STREAMS)):
                 call = self._unstarted.popleft()
@@ -296,6 +294,13 @@ class BurstServer:
             self._thread.join()
             self._server.destroy()
             self._closed.set()
+
+    def _make_room_for_wave(self) -> None:
+        """The loop is behind. If it has many open calls, too, more may be arriving than the core's queues hold."""
+        open_calls = max([len(self._unstarted), *(len(queue.calls) for queue in self._queues.values())])
+        if open_calls > WAVE_CALLS:
+            for accepts in self._accepts:
+                accepts.expect_many(self._max_open_accepts)
 
     def _handle_event(self, event: Event) -> bool:
         """Return False if the event only says that the queue is empty or has shut down."""
