@@ -185,7 +185,7 @@ class ProducerStates:
             return
         last_offset = base_offset + header.last_offset_delta
         if header.producer_id >= FIRST_ID:
-            self.requests.add(header.producer_id, RequestEntry(base_offset, last_offset, now_ms))
+            self.requests.add(header.producer_id, base_offset, last_offset, now_ms)
             return
         entry = self._entries.get(header.producer_id)
         if entry is None:
@@ -280,7 +280,7 @@ class ProducerStates:
                 copy.transactions.first_offsets[producer_id] = self.transactions.first_offsets[producer_id]
             request = self.requests.get(producer_id)
             if request is not None:
-                copy.requests.add(producer_id, request)
+                copy.requests.add(producer_id, *request)
         return copy
 
     def view(self) -> dict[int, tuple[int, tuple[BatchMetadata, ...]]]:

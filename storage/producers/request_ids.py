@@ -29,7 +29,7 @@ BLOCK_MS = KEPT_MS // 5
 # A row of ProducerStates.encode as valid msgpack, with all numbers in full width: producer id, epoch 0, time, and one
 # batch: first sequence 0, last sequence, first offset, last offset.
 _ROW = Struct(">2sQ2sq4sIsQsQ")
-_ID, _APPEND_MS, _FIRST_OFFSET, _LAST_OFFSET = 1, 3, 7, 9  # The places in an unpacked row.
+_NUMBERS = Struct(">2xQ2xq9xQxQ")  # Of a row: producer id, time, first offset, last offset.
 # Of a batch's header: the length after the first 12 bytes, the magic number and the producer id.
 _HEADER = Struct(">8xi4xb26xq")
 
@@ -67,26 +67,21 @@ class _Block:
         """Pack the encoded rows of requests, which may come in any order."""
         # The order of the encoded rows is that of their ids.
         self.rows = b"".join(sorted(rows))
-        unpacked = list(_ROW.iter_unpack(self.rows))
-        self._ids = array("Q", [row[_ID] for row in unpacked])  # Sorted: the id of each row.
-        self.last_ms = max(row[_APPEND_MS] for row in unpacked)
-        self.first_offset = min(row[_FIRST_OFFSET] for row in unpacked)
-        self.last_offset = max(row[_LAST_OFFSET] for row in unpacked)
+        ids, times_ms, first_offsets, last_offsets = zip(*_NUMBERS.iter_unpack(self.rows), strict=True)
+        self._ids = array("Q", ids)  # Sorted: the id of each row.
+        self.last_ms: int = max(times_ms)
+        self.first_offset: int = min(first_offsets)
+        self.last_offset: int = max(last_offsets)
 
     def __len__(self) -> int:
         return len(self._ids)
-
-    def __iter__(self) -> Iterator[tuple[int, RequestEntry]]:
-        for row in _ROW.iter_unpack(self.rows):
-            yield row[_ID], RequestEntry(row[_FIRST_OFFSET], row[_LAST_OFFSET], row[_APPEND_MS])
 
     def get(self, request: int) -> RequestEntry | None:
         """Return a request, or None."""
         place = bisect_left(self._ids, request)
         if place == len(self._ids) or self._ids[place] != request:
             return None
-        row = _ROW.unpack_from(self.rows, place * _ROW.size)
-        return RequestEntry(row[_FIRST_OFFSET], row[_LAST_OFFSET], row[_APPEND_MS])
+        return _entry(self.rows, place * _ROW.size)
 
 
 class RequestTable:
@@ -98,7 +93,7 @@ class RequestTable:
 
     def __init__(self) -> None:
         self._blocks: deque[_Block] = deque()  # Oldest first. A block never changes, so copies of the table share it.
-        self._newest: dict[int, RequestEntry] = {}  # The requests that are in no block yet.
+        self._newest: dict[int, bytes] = {}  # The rows that are in no block yet. The garbage collector skips bytes.
         self._since_ms = 0  # When the first of `_newest` was appended.
 
     def __len__(self) -> int:
@@ -106,31 +101,32 @@ class RequestTable:
 
     def __iter__(self) -> Iterator[tuple[int, RequestEntry]]:
         """Iterate from the oldest block on."""
-        for block in self._blocks:
-            yield from block
-        yield from self._newest.items()
+        for request, append_ms, first_offset, last_offset in _NUMBERS.iter_unpack(self.encode()):
+            yield request, RequestEntry(first_offset, last_offset, append_ms)
 
     def get(self, request: int) -> RequestEntry | None:
         """Return a request by its `id_of`, or None."""
-        entry = self._newest.get(request)
-        if entry is not None:
-            return entry
+        if row := self._newest.get(request):
+            return _entry(row)
         for block in reversed(self._blocks):
             entry = block.get(request)
             if entry is not None:
                 return entry
         return None
 
-    def add(self, request: int, entry: RequestEntry) -> None:
+    def add(self, request: int, first_offset: int, last_offset: int, append_ms: int) -> None:
         """Add a request; beyond REQUESTS_MAX, the oldest are removed."""
         if not self._newest:
-            self._since_ms = entry.append_ms
-        self._newest[request] = entry
+            self._since_ms = append_ms
+        self._newest[request] = _ROW.pack(
+            b"\x94\xcf", request, b"\x00\xd3", append_ms,
+            b"\x91\x94\x00\xce", last_offset - first_offset, b"\xcf", first_offset, b"\xcf", last_offset,
+        )  # fmt: skip
         if len(self._newest) >= BLOCK_REQUESTS_MAX:
             self._end_block()
 
     def _end_block(self) -> None:
-        self._blocks.append(_Block(_row(*item) for item in self._newest.items()))
+        self._blocks.append(_Block(self._newest.values()))
         self._newest = {}
         self.forget_beyond(REQUESTS_MAX)
 
@@ -147,9 +143,11 @@ class RequestTable:
             if block.last_offset < offset:
                 copy._blocks.append(block)
             elif block.first_offset < offset:
-                spanning += list(block)
-        entries = (*spanning, *self._newest.items())
-        copy._newest = {request: entry for request, entry in entries if entry.last_offset < offset}
+                spanning += _split(memoryview(block.rows))
+        for row in (*spanning, *self._newest.values()):
+            request, _, _, last_offset = _NUMBERS.unpack(row)
+            if last_offset < offset:
+                copy._newest[request] = row
         copy._since_ms = self._since_ms
         if spanning and copy._newest:
             copy._end_block()
@@ -172,7 +170,7 @@ class RequestTable:
         for request, entry in self:
             if first_ms <= entry.append_ms <= last_ms:
                 entry = entry._replace(append_ms=entry.append_ms + by_ms)
-            corrected.add(request, entry)
+            corrected.add(request, *entry)
         self._blocks, self._newest = corrected._blocks, corrected._newest
         self._since_ms = corrected._since_ms
 
@@ -182,13 +180,12 @@ class RequestTable:
         whole = len(rows) - len(rows) % size
         for start in range(0, whole, size):
             self._blocks.append(_Block(_split(rows[start : start + size])))
-        for row in _ROW.iter_unpack(rows[whole:]):
-            self.add(row[_ID], RequestEntry(row[_FIRST_OFFSET], row[_LAST_OFFSET], row[_APPEND_MS]))
+        for request, append_ms, first_offset, last_offset in _NUMBERS.iter_unpack(rows[whole:]):
+            self.add(request, first_offset, last_offset, append_ms)
 
     def encode(self) -> bytes:
         """Encode all requests as consecutive rows of `ProducerStates.encode`."""
-        newest = b"".join(_row(request, entry) for request, entry in self._newest.items())
-        return b"".join((*(block.rows for block in self._blocks), newest))
+        return b"".join((*(block.rows for block in self._blocks), *self._newest.values()))
 
 
 def rows_at_end(data: bytes) -> int:
@@ -221,9 +218,6 @@ def _split(rows: memoryview) -> list[bytes]:
     return [bytes(rows[at : at + _ROW.size]) for at in range(0, len(rows), _ROW.size)]
 
 
-def _row(request: int, entry: RequestEntry) -> bytes:
-    first, last, append_ms = entry
-    return _ROW.pack(
-        b"\x94\xcf", request, b"\x00\xd3", append_ms,
-        b"\x91\x94\x00\xce", last - first, b"\xcf", first, b"\xcf", last,
-    )  # fmt: skip
+def _entry(rows: bytes, position: int = 0) -> RequestEntry:
+    _, append_ms, first_offset, last_offset = _NUMBERS.unpack_from(rows, position)
+    return RequestEntry(first_offset, last_offset, append_ms)

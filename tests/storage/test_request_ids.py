@@ -63,7 +63,7 @@ def test_requests_do_not_evict_producers(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_requests_are_kept_for_five_minutes() -> None:
     table = RequestTable()
     for minute in range(20):
-        table.add(FIRST_ID + minute, RequestEntry(minute, minute, minute * 60_000))
+        table.add(FIRST_ID + minute, minute, minute, minute * 60_000)
         table.expire(minute * 60_000)
         for known in range(max(0, minute - 4), minute + 1):
             assert table.get(FIRST_ID + known) == RequestEntry(known, known, known * 60_000)
@@ -78,7 +78,7 @@ def test_the_last_hundred_thousand_requests_are_kept_in_little_memory() -> None:
     tracemalloc.start()
     try:
         for number in range(2 * REQUESTS_MAX):
-            table.add(id_of(f"{number}"), RequestEntry(number, number, NOW_MS))
+            table.add(id_of(f"{number}"), number, number, NOW_MS)
         size = tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()
@@ -92,7 +92,7 @@ def test_the_last_hundred_thousand_requests_are_kept_in_little_memory() -> None:
 def test_times_from_a_wrong_clock_are_corrected() -> None:
     table = RequestTable()
     for number in range(request_ids.BLOCK_REQUESTS_MAX + 1):
-        table.add(FIRST_ID + number, RequestEntry(number, number, 1000 + number))
+        table.add(FIRST_ID + number, number, number, 1000 + number)
     table.correct_times(1000, 2000, 10**9)
     assert table.get(FIRST_ID) == RequestEntry(0, 0, 1000 + 10**9)
     assert table.get(FIRST_ID + 1001) == RequestEntry(1001, 1001, 2001)
