@@ -144,7 +144,8 @@ class _Accepts:
 
     def _on_call(self, event: Event) -> None:
         self._open -= 1
-        if event.success:
+        # Without a budget, the rest of the room for a wave is dropped. The core then cancels the call.
+        if event.success and (self.budget > 0 or self._open < OPEN_ACCEPTS or not self.path):
             self._server.take_call(event, self)
             self._ask_for_calls(min(self.budget, OPEN_ACCEPTS))
 

@@ -153,6 +153,21 @@ async def test_a_wave_of_calls_that_exceeds_the_queue_of_the_core_is_served(monk
         assert set(await asyncio.gather(*(publish(b"") for _ in range(200)))) == {b"ok"}
 
 
+async def test_the_room_for_a_wave_does_not_widen_the_budget_of_refusals(monkeypatch) -> None:
+    limits = {"MAX_CALLS_IN_CORE": 2, "OPEN_ACCEPTS": 2, "BURST_EVENTS": 1, "WAVE_CALLS": 0}
+    for name, value in (limits | {"REFUSALS_AT_ONCE": 20, "REFUSALS_PER_TICK": 0}).items():
+        monkeypatch.setattr(transport, name, value)
+    monkeypatch.setattr("tests.support.grpc_servers.SERVICE", "ottla.v1.MessagingService")
+    async with busy_node(5) as node:
+        publish = node.running.connect().unary_unary(transport.PUBLISH)
+        running = [publish(b"flood") for _ in range(5)]
+        await until(lambda: node.requests == 5)
+        codes = Counter([await publish(b"flood").code() for _ in range(100)])
+        assert codes == {Code.UNAVAILABLE: 20, Code.CANCELLED: 80}
+        node.free.set()
+        assert await asyncio.gather(*running) == [b"ok"] * 5
+
+
 async def test_a_node_that_refuses_nothing_takes_calls_without_a_budget(monkeypatch) -> None:
     monkeypatch.setattr(transport, "REFUSALS_PER_TICK", 0)
     async with busy_node(1000) as node:
