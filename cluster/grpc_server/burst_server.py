@@ -42,6 +42,7 @@ import grpc
 import grpc.aio
 from grpc._cython import cygrpc  # type: ignore[attr-defined]  # noqa: TID251
 
+from ottla.cluster.event_loop.loop_delay import LoopDelay
 from ottla.cluster.grpc_server.admission import Queue, RefusalStatus, TimedQueue
 from ottla.cluster.grpc_server.caller import client_of
 from ottla.cluster.grpc_server.method_handlers import HandlerFunction, find_handler, function_of, run_handler
@@ -59,8 +60,8 @@ MAX_CALLS_IN_CORE, MAX_S_IN_CORE = 1024, 1
 """The limits of each of these queues. In an overload all calls wait this long."""
 WAVE_CALLS, MAX_CALLS_IN_WAVE = 192, 4096
 """Above WAVE_CALLS open calls, a late loop makes room for a wave. Doing so always would slow it by a tenth."""
-REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S = 1024, 2, 0.01
-"""The lasting rate of refusals takes a thirtieth of the loop. The ticks of a busy loop are further apart."""
+REFUSALS_AT_ONCE, REFUSALS_PER_TICK, TICK_S, TICK_PER_DELAY = 1024, 2, 0.01, 20
+"""The ticks are further apart while the node is short of CPU: 200 refusals a second would cost it a quarter."""
 WATCH_S = 0.5
 """A call with records learns at most this late that its caller has left. Most end sooner, and save an operation."""
 PUBLISH = "/ottla.v1.MessagingService/Publish"
@@ -131,8 +132,7 @@ class _Accepts:
         """`path` is the queue's only method, which the core does not report."""
         self.path = path.encode()
         self.budget = REFUSALS_AT_ONCE
-        self._server = server
-        self._request_call = request_call
+        self._server, self._request_call, self._delay = server, request_call, LoopDelay()
         self._open = 0
         """The calls that were asked for and not yet taken. The core passes them on without waiting for the loop."""
         self._ask_for_calls(min(self.budget, OPEN_ACCEPTS))
@@ -168,7 +168,7 @@ class _Accepts:
         self.budget = min(self.budget + REFUSALS_PER_TICK, REFUSALS_AT_ONCE)
         self._ask_for_calls(min(self.budget, OPEN_ACCEPTS))
         if self.budget < REFUSALS_AT_ONCE:
-            self._server.loop.call_later(TICK_S, self._refill)
+            self._server.loop.call_later(TICK_S + TICK_PER_DELAY * self._delay.measure_s(), self._refill)
 
 
 class BurstServer:

@@ -6,6 +6,7 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -166,6 +167,18 @@ async def test_the_room_for_a_wave_does_not_widen_the_budget_of_refusals(monkeyp
         assert codes == {Code.UNAVAILABLE: 20, Code.CANCELLED: 80}
         node.free.set()
         assert await asyncio.gather(*running) == [b"ok"] * 5
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(("delay_s", "refusals"), [(0, 200), (0.002, 40)])
+async def test_a_node_that_is_short_of_cpu_spends_less_on_refusals(delay_s, refusals, monkeypatch) -> None:
+    monkeypatch.setattr(LoopDelay, "measure_s", lambda _: delay_s)
+    server = SimpleNamespace(loop=asyncio.get_running_loop(), state=transport._State.SERVING)
+    accepts = transport._Accepts(server, lambda _on_call: None)
+    for _ in range(transport.REFUSALS_AT_ONCE):
+        accepts.hold_back()
+    await asyncio.sleep(1.005)
+    assert accepts.budget == refusals
 
 
 async def test_a_node_that_refuses_nothing_takes_calls_without_a_budget(monkeypatch) -> None:
