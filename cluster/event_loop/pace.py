@@ -18,9 +18,9 @@ MIN_SYNC_S = 0.005
 """Shorter waits would save a distant client little, and cost many more rounds."""
 DISTANT_SYNCS = 1.5
 """Nodes are distant if a round trip takes longer than this many syncs."""
-PAUSE_PER_DELAY, MAX_PAUSE_S = 30, 0.05
-"""A record waits about this many times for a loop on its way, so the pause is about as long as a commit."""
-LARGE_ROUND_BYTES = 256 << 10
+PAUSE_PER_DELAY, MAX_PAUSE_S = 10, 0.02
+"""A record waits about this many times for a loop on its way. With longer pauses, a few callers leave the node idle."""
+LARGE_ROUND_BYTES = 64 << 10
 """A round of this size would gain little by growing."""
 
 

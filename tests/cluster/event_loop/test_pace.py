@@ -33,7 +33,7 @@ async def test_only_shared_rounds_on_a_busy_loop_cause_a_pause():
     pace = Pace()
     await run_rounds(pace, callback_wait_s=0.0002, timer_wait_s=0.015)
     assert pace.pause_after(100, 1000) == 0
-    await run_rounds(pace, callback_wait_s=0.001)
+    await run_rounds(pace, callback_wait_s=0.002)
     assert 0.01 < pace.pause_after(100, 1000) < MAX_PAUSE_S
     await run_rounds(pace, callback_wait_s=0.1)
     assert (pace.pause_after(1, 1000), pace.pause_after(2, 1000)) == (0, MAX_PAUSE_S)
