@@ -27,6 +27,7 @@ METADATA_LEVELS = {
     "82528f21": 5,
     "00612b3d": 6,
     "213537ca": 7,
+    "7b7be208": 8,
 }
 """The commit that has written each archive, and its level, oldest first. Level 4 had two forms of backups.
 
@@ -63,3 +64,12 @@ SEAT = b"12A"
 """The key of the only record in the topic `seats`. Its value is the cursor of a `Read` of this key, from before it."""
 CLICKS = 300
 """The batches of the topic `clicks`. They are enough for its active segment to have an `.activeindex`."""
+
+# Since level 8.
+PARCELS = (b"delivered", b"returned", b"on its way")
+"""The group `couriers` has pulled these: it acknowledged the first, nacked the second, and still had the third."""
+POISON = JOBS[1]
+"""The share group `testers` has released this job until it reached its limit of deliveries."""
+NACK_REASON = "NobodyHome"
+PROTOBUF_MESSAGE = "shop.Parcel"
+"""The setting `console.protobuf.message` of the topic `parcels`."""

@@ -29,6 +29,8 @@ from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 FOLDER = Path(__file__).parent
 CENTURY_MS = 100 * 365 * 24 * 3600 * 1000
+DELIVERY_COUNT_LIMIT = 5
+"""The default of share groups."""
 SETTINGS = {
     **contents.SETTINGS,
     **contents.ACCESS,
@@ -48,6 +50,9 @@ async def _topics(cluster: LocalCluster) -> None:
             await admin.create_topic(topic, partitions=1)
         await admin.create_topic("clicks", partitions=1, configs={"index.interval.bytes": "1"})
         await admin.create_topic("scans", partitions=1, configs={"max.message.bytes": contents.MAX_MESSAGE_BYTES})
+        await admin.create_topic(
+            "parcels", partitions=1, configs={"console.protobuf.message": contents.PROTOBUF_MESSAGE}
+        )
         # Only a closed segment has index files, and only a closed segment leaves the disks.
         small = {"segment.bytes": "200"}
         tiered = {**small, "remote.storage.enable": "true", "local.retention.ms": "1000"}
@@ -103,6 +108,20 @@ def _share_member(cluster: LocalCluster) -> None:
         for job, outcome in zip(jobs, (types.ACCEPT, types.RELEASE, types.REJECT, types.ACCEPT), strict=True):
             consumer.acknowledge(job, outcome)
         assert not any(consumer.commit_sync(LIMIT_S).values())
+
+
+def _poison(cluster: LocalCluster) -> None:
+    """Let a share group give up a record, whose offset it then keeps in its state."""
+    types, deliveries = confluent_kafka.AcknowledgeType, 0
+    settings = {"bootstrap.servers": cluster.nodes[0].kafka, "share.acknowledgement.mode": "explicit"}
+    with closing(confluent_kafka.ShareConsumer({**settings, "group.id": "testers"})) as consumer:
+        consumer.subscribe(["jobs"])
+        while deliveries < DELIVERY_COUNT_LIMIT:
+            for job in consumer.poll(1.0):
+                is_poison = job.value() == contents.POISON
+                deliveries += is_poison
+                consumer.acknowledge(job, types.RELEASE if is_poison else types.ACCEPT)
+            assert not any(consumer.commit_sync(LIMIT_S).values())
 
 
 async def _retained(cluster: LocalCluster) -> None:
@@ -219,6 +238,20 @@ async def _handled(cluster: LocalCluster) -> None:
         await dead_letters.edit(by_order[contents.EDITED], contents.NEW_VALUE)
 
 
+def _pulled(cluster: LocalCluster) -> None:
+    """Leave a nack with its reason, and a lease. The coordinator writes that to the retry log when it stops."""
+    with grpc.insecure_channel(cluster.nodes[0].grpc) as channel:
+        stub = messaging_pb2_grpc.MessagingServiceStub(channel)
+        records = [log_pb2.Record(value=parcel) for parcel in contents.PARCELS]
+        stub.Publish(messaging_pb2.PublishRequest(topic="parcels", records=records), timeout=LIMIT_S)
+        pull = messaging_pb2.PullRequest(group="couriers", topics=["parcels"], max_records=len(records))
+        delivered, returned, _ = stub.Pull(pull, timeout=LIMIT_S).records
+        reason = messaging_pb2.FailureReason(name=contents.NACK_REASON)
+        nack = messaging_pb2.Nack(ack_id=returned.ack_id, delay_ms=30_000, reason=reason)
+        settled = messaging_pb2.AcknowledgeRequest(group="couriers", ack=[delivered.ack_id], nack=[nack])
+        assert not stub.Acknowledge(settled, timeout=LIMIT_S).ack_lost
+
+
 async def _restore_point(cluster: LocalCluster) -> None:
     async with ottla.Admin(cluster.bootstrap) as admin:
         await admin.create_restore_point(LIMIT_S)
@@ -239,6 +272,7 @@ def main() -> None:
             _transactions(cluster)
             asyncio.run(_jobs(cluster))
             _share_member(cluster)
+            _poison(cluster)
             asyncio.run(_retained(cluster))
             asyncio.run(_large_value(cluster))
             asyncio.run(_tiered(cluster))
@@ -249,10 +283,12 @@ def main() -> None:
             asyncio.run(_committed(cluster))
             _classic_member(cluster)
             asyncio.run(_handled(cluster))
+            _pulled(cluster)
             asyncio.run(_restore_point(cluster))
         finally:
             cluster.down()
         assert any(cluster.folder.glob("node*/clicks-0/*.activeindex"))
+        assert any(b'"pull_id"' in path.read_bytes() for path in cluster.folder.glob("node*/couriers*/*.log"))
         with tarfile.open(FOLDER / f"{sys.argv[1]}.tar.xz", "w:xz") as packed:
             packed.add(cluster.folder, ".", filter=_stored)
 

@@ -1,6 +1,7 @@
 """Nodes and clients of this version continue with the data of earlier releases."""
 
 import asyncio
+import json
 import shutil
 import tarfile
 import time
@@ -106,7 +107,8 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: 
             assert (found_offset.offset, found_offset.metadata) == (contents.COMMITTED, contents.METADATA)
 
     asyncio.run(check())
-    level = LATEST_METADATA_LEVEL if source.is_backup else MIN_METADATA_LEVEL
+    stored_level = max(contents.METADATA_LEVELS[source.release], MIN_METADATA_LEVEL)
+    level = LATEST_METADATA_LEVEL if source.is_backup else stored_level
     assert f"metadata level {level}" in command(recorded, "cluster describe")
     assert "stock" in command(recorded, "groups list")
     command(recorded, "cluster check --wait 60s")
@@ -202,6 +204,12 @@ async def _offset(cluster: LocalCluster, group: str) -> int | None:
     return None if committed is None else committed.offset
 
 
+@since("7b7be208")
+def test_a_share_group_still_names_the_record_that_it_gave_up(recorded: LocalCluster) -> None:
+    (group,) = json.loads(command(recorded, "groups describe testers --json"))
+    assert [partition["given_up"] for partition in group["partitions"]] == [[contents.JOBS.index(contents.POISON)]]
+
+
 @since("bba470cf")
 def test_a_share_group_gets_only_its_unfinished_records(recorded: LocalCluster) -> None:
     with ottla.sync.Producer(recorded.bootstrap) as producer:
@@ -263,3 +271,28 @@ def test_a_cursor_continues_only_with_its_keys(recorded: LocalCluster) -> None:
         assert read(contents.SEAT) == [contents.SEAT]
         with pytest.raises(grpc.RpcError, match="needs the key"):
             read(b"other")
+
+
+@since("7b7be208")
+def test_a_pulled_group_gets_its_nacked_and_its_leased_job_again(recorded: LocalCluster) -> None:
+    reasons: dict[bytes, str] = {}
+    deadline_s = time.perf_counter() + LIMIT_S
+    with grpc.insecure_channel(recorded.nodes[0].grpc) as channel:
+        stub = messaging_pb2_grpc.MessagingServiceStub(channel)
+        request = messaging_pb2.PullRequest(group="couriers", topics=["parcels"], max_records=10, max_wait_ms=1000)
+        while len(reasons) < 2:
+            assert time.perf_counter() < deadline_s, reasons
+            jobs = stub.Pull(request, timeout=LIMIT_S).records
+            reasons |= {job.record.value: job.last_failure.name for job in jobs}
+    _, returned, leased = contents.PARCELS
+    assert reasons.keys() == {returned, leased}
+    assert reasons[returned] == contents.NACK_REASON
+
+
+@since("7b7be208")
+def test_the_choice_of_defaults_and_the_message_of_a_topic_are_there(recorded: LocalCluster) -> None:
+    all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
+    topic = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name="parcels")
+    with ottla.sync.Admin(recorded.bootstrap) as admin:
+        values = {config.name: config.value for each in (all_brokers, topic) for config in admin.configs(each)}
+    assert (values["cluster.defaults"], values["console.protobuf.message"]) == ("ottla", contents.PROTOBUF_MESSAGE)

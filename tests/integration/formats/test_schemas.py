@@ -12,8 +12,6 @@ from tests.integration.formats.schemas import FOLDER, breaking_changes, current_
 NOTHING = re.compile("$^")
 ALWAYS_WRITTEN = r"/(3:size_bytes|4:checksum): int \(optional\) is now int$"
 """These fields of a snapshot's header had defaults, but no release has left them out."""
-UNREAD = r"^msgpack/(checks_continuity|timestamps_ms(/item)?): .* is now missing|^msgpack/ends: list is now list \(opt"
-"""Release 0.5.0 declares these, but never reads them."""
 
 
 def test_stored_data_stays_compatible() -> None:
@@ -25,8 +23,7 @@ def test_stored_data_stays_compatible() -> None:
 
 def test_messages_between_nodes_stay_compatible() -> None:
     (previous,) = FOLDER.glob("*.peers.json")
-    allowed = re.compile(f"{ALWAYS_WRITTEN}|{UNREAD}")
-    assert incompatible(json.loads(previous.read_bytes()), current_schemas().peers, allowed) == []
+    assert incompatible(json.loads(previous.read_bytes()), current_schemas().peers, NOTHING) == []
 
 
 @pytest.mark.parametrize(
