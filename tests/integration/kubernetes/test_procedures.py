@@ -198,7 +198,7 @@ def test_a_rollout_and_a_drain_wait_for_a_node_that_catches_up(tmp_path: Path) -
 
         with ThreadPoolExecutor() as threads:
             drain = threads.submit(cluster.run, f"kubectl drain {cluster.kubelet.latest_worker('ottla-2').machine}")
-            rollout = threads.submit(cluster.follow, "Upgrading")
+            rollout = threads.submit(cluster.follow, "upgrading")
             # The disruption budget holds back the drain, but only the node itself holds back the rollout.
             wait_until(lambda: WAITING in third.log.read_text() or third.exit_code is not None, "node 3 gets SIGTERM")
             assert stored_mb(cluster, "ottla-1") < 1
