@@ -16,11 +16,12 @@ RELEASES: dict[str, str] = tomllib.loads((FOLDER / "releases.toml").read_text(en
 LATEST_RELEASE = list(RELEASES)[-1]
 PREVIOUS_RELEASE = next((release for release in reversed(RELEASES) if release != __version__), LATEST_RELEASE)
 """This differs from LATEST_RELEASE until the version is raised after a release, unless it is the only one."""
+ROLLING_RELEASES = sorted({PREVIOUS_RELEASE, LATEST_RELEASE})
 Program = dict[str, str]
 """The environment in which Python imports one version of Ottla."""
 
 
-@pytest.fixture(params=sorted({PREVIOUS_RELEASE, LATEST_RELEASE}))
+@pytest.fixture(params=ROLLING_RELEASES)
 def old(request: pytest.FixtureRequest, tmp_path: Path) -> Program:
     """Each release from which a rolling upgrade to this code must work."""
     return install_release(request.param, tmp_path)

@@ -27,7 +27,7 @@ from ottla.records.stream import decode_batches
 from tests.integration.groups_lab import until
 from tests.integration.operations.commands import ottla as command
 from tests.integration.upgrade.load import PARTITIONS
-from tests.support.releases import FOLDER, Program, install_release, old
+from tests.support.releases import FOLDER, ROLLING_RELEASES, Program, install_release, old
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
@@ -118,7 +118,9 @@ def _transact(cluster: LocalCluster) -> None:
         assert [message.value() for message in consumer.consume(1, LIMIT_S)] == [b"committed"]
 
 
-@pytest.mark.parametrize("level", [6, 7])
+@pytest.mark.parametrize(
+    ("old", "level"), [("0.5.0", 6), *((release, MIN_METADATA_LEVEL) for release in ROLLING_RELEASES)], indirect=["old"]
+)
 def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nodes: MixedNodes, level: int) -> None:
     cluster, programs, sent = nodes.cluster, {"old-sdk": old, "new-sdk": CURRENT}, dict[str, int]()
     for node_id in (1, 2, 3):
