@@ -20,6 +20,8 @@ from ottla.chaos.targets.ports import ChaosTarget
 from ottla.common.concurrency import wait_for_event, wait_for_futures
 
 POLL_S = 0.1
+SETTLE_S = 0.5
+"""How long after a fault all nodes may still report a replica as in sync, whose removal is not committed yet."""
 
 
 class TestedService(Protocol):
@@ -120,6 +122,9 @@ class Nemesis:
                 continue
             await self._wait_until(began + fault.at)
             due, rng = self._recorder.now(), random.Random(fault.seed)
+            if fault.is_exclusive:
+                await self._wait_for_active()
+                await self._wait_until(self._last_fault_end + SETTLE_S)
             is_exclusive = fault.is_exclusive or not self._scenario.overlap
             if (is_exclusive or was_exclusive) and not await self._wait_for_recovery():
                 return

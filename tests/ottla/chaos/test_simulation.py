@@ -124,6 +124,17 @@ def test_two_nodes_resume_after_an_outage() -> None:
     assert (verdict.result, len(verdict.faults)) == ("pass", 2), verdict.explanation
 
 
+@pytest.mark.parametrize("pause_s", [1.45, 1.5])
+def test_an_outage_waits_for_a_node_that_is_being_fenced_when_its_pause_ends(pause_s):
+    faults = (
+        FaultRule(("pause",), ("controller",), pause_s, at=1),
+        FaultRule(("off-after-outage",), ("controller",), 1, at=2),
+    )
+    scenario = ChaosScenario(seed=1, seconds=5, overlap=True, workload=Workload(rate=5, groups=()), faults=faults)
+    verdict = simulate_scenario(scenario).verdict
+    assert (verdict.result, len(verdict.faults)) == ("pass", 2), verdict.explanation
+
+
 @pytest.mark.parametrize("name", ["failover", "network-partitions"])
 def test_other_nodes_take_over(name: str) -> None:
     scenario = load_scenario(name, seed=0, seconds=25)
