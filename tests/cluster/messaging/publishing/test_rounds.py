@@ -285,7 +285,7 @@ async def test_a_node_that_is_short_of_cpu_sends_to_all_destinations_together(ro
         assert await seconds_of(first.submit("alone")) == pytest.approx(COMMIT_S)
     outcomes = [first.submit("a"), second.submit("b")]
     for leader in (first, second) * 4:
-        await asyncio.sleep(COMMIT_S)
+        await asyncio.sleep(MAX_PAUSE_S / 10)
         outcomes.append(leader.submit("c"))
     await asyncio.gather(*outcomes)
     assert second.attempts == [["b"], ["c"] * 4]
