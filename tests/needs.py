@@ -20,8 +20,8 @@ from tests.support.tracked import ROOT
 
 TEST_TOOLS = Path(os.environ.get("OTTLA_TEST_TOOLS") or ROOT / "build/test-tools").resolve()
 """The optional folder with other projects' test suites, and with tools that no package has."""
-WINDOWS_PYTHON = TEST_TOOLS / "tools/windows-python"
-"""Runs CPython for Windows under Wine."""
+WINDOWS_PYTHON = ROOT / ".venv/windows/python.exe"
+"""CPython for Windows, which runs under Wine."""
 SKIP_PREFIX = "needs "
 
 
@@ -61,8 +61,7 @@ def find_memory_cgroup() -> str:
 
 
 def _can_boot_hosts() -> bool:
-    has_python = succeeds("/usr/bin/python3", "-c", "import ensurepip, tomllib")
-    return has_python and bool(find_cgroup_root()) and _installed("systemctl", "curl", "openssl", "ps")
+    return bool(find_cgroup_root()) and _installed("systemctl", "curl", "openssl", "ps")
 
 
 def _has_loopback_addresses() -> bool:

@@ -26,7 +26,7 @@ class Python(NamedTuple):
     environment: Mapping[str, str]
     folder: Path = ROOT
 
-    def with_variables(self, **variables: str) -> "Python":
+    def with_variables(self, **variables: str) -> Python:
         """Return the interpreter with more environment variables."""
         return self._replace(environment={**self.environment, **variables})
 
@@ -70,9 +70,12 @@ def install_for_wine(folder: Path) -> Python:
         for requirement in map(Requirement, project["dependencies"] + extras)
         if not requirement.marker or requirement.marker.evaluate({"sys_platform": "win32"})
     ]
-    install = [str(WINDOWS_PYTHON), "install", "--target", str(packages)]
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", str(packages)]
+    version = (ROOT / ".python-version").read_text("ascii").strip()
+    install += ["--platform", "win_amd64", "--python-version", version, "--only-binary", ":all:"]
     subprocess.run([*install, "--constraint", ROOT / "constraints.txt", *names], check=True)
     subprocess.run([*install, "--no-deps", clone], check=True)
     # Without its variable, watchfiles calls `platform.uname`, which crashes Wine 8.
     variables = {"PYTHONPATH": f"Z:{packages}", "PYTHONDONTWRITEBYTECODE": "", "WATCHFILES_FORCE_POLLING": "false"}
-    return Python([str(WINDOWS_PYTHON)], variables)
+    variables |= {"WINEPREFIX": str(WINDOWS_PYTHON.with_name("wine")), "WINEDEBUG": "-all"}
+    return Python(["wine", str(WINDOWS_PYTHON)], variables)

@@ -94,8 +94,8 @@ class DataCenter:
             ip addr add {SUBNET}.254/24 dev bridge""")
 
     def download_wheels(self) -> None:
-        """Get Ottla's dependencies for the hosts' Python."""
-        pip = [sys.executable, "-m", "pip", "--python=/usr/bin/python3", "download", "-q", f"--dest={self.wheels}"]
+        """Get Ottla's dependencies for the hosts, which have this Python."""
+        pip = [sys.executable, "-m", "pip", "download", "-q", f"--dest={self.wheels}"]
         wanted = [f"--constraint={ROOT}/constraints.txt", "setuptools", f"{self.home}/ottla[console]"]
         subprocess.run([*pip, *wanted], check=True, timeout=COMMAND_S)
 
@@ -141,7 +141,7 @@ class DataCenter:
         # The host ends with this process, even if that is killed.
         until_exit = ["setpriv", "--pdeathsig", "KILL"]
         namespaces = ["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--kill-child"]
-        boot = [Path(__file__).with_name("boot_host"), folder, cgroup, self.wheels]
+        boot = [Path(__file__).with_name("boot_host"), folder, cgroup, self.wheels, sys.base_prefix]
         host = subprocess.Popen([*until_exit, *namespaces, *boot], stdin=subprocess.DEVNULL)
         self._hosts.append(host)
         until(lambda: host.poll() is not None or _init_of(host), "systemd")
