@@ -1,4 +1,4 @@
-# The image of every node. The base image must have Python 3.11 or newer, pip and apt.
+# The image of every node. The base image must have Python 3.14 or newer, pip and apt.
 ARG PYTHON_IMAGE=python:3.14-slim
 
 # This stage has no sources, so a change of the code neither repeats it nor changes its large layer.

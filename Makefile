@@ -47,7 +47,7 @@ setup: $(STAMP)  ## a virtual environment with Ottla (editable) and the developm
 # The demo imports few of the modules, so compiling all of them would cost more than it saves.
 $(RUNTIME_STAMP): pyproject.toml constraints.txt
 	$(info installing Ottla into $(VENV) ...)
-	$(call install_step,$(PYTHON) -c 'import sys; sys.exit(sys.hexversion < 0x030B0000)',It needs 3.11 or newer: run $(OTHER_PYTHON))
+	$(call install_step,$(PYTHON) -c 'import sys; sys.exit(sys.hexversion < 0x030E0000)',It needs 3.14 or newer: run $(OTHER_PYTHON))
 	$(call install_step,test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV),It needs the module venv (on Debian and Ubuntu: the package python3-venv))
 	$(call install_step,$(INSTALL) --no-compile setuptools)
 	$(call install_step,PYTHONWARNINGS="ignore:Editable installation" $(INSTALL) --no-compile --no-build-isolation --editable .)

@@ -34,7 +34,7 @@ async def fill(cluster: LocalCluster, records: int, partitions: int = 6) -> None
             await producer.send(TOPIC, VALUE, key=b"%d" % (number % KEYS))
 
 
-async def consume(cluster: LocalCluster, group: str, records: int, order: "pb.DeliveryOrder.ValueType") -> str:
+async def consume(cluster: LocalCluster, group: str, records: int, order: pb.DeliveryOrder.ValueType) -> str:
     """Return the rate and its costs, from the first message until all acknowledgements are confirmed."""
     async with grpc.aio.insecure_channel(cluster.nodes[0].grpc, [NO_GRPC_PROXY]) as channel:
         call = rpc.MessagingServiceStub(channel).Consume()

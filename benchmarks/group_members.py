@@ -47,7 +47,7 @@ class Connection:
         self._writer = writer
 
     @classmethod
-    async def to(cls, address: tuple[str, int]) -> "Connection":
+    async def to(cls, address: tuple[str, int]) -> Connection:
         """Connect to an address. Raises OSError."""
         return cls(*await asyncio.open_connection(*address))
 

@@ -123,7 +123,7 @@ class SeaweedFs:
             for _ in range(3):
                 bucket.put("ready", bytes(1 << 20))
                 bucket.delete("ready")
-        except (BaseError, FileNotFoundError):
+        except BaseError, FileNotFoundError:
             return False
         return True
 

@@ -33,7 +33,7 @@ class Amounts(NamedTuple):
         """How busy the client is."""
         return self.bytes_in + self.bytes_out + BYTES_PER_REQUEST * (self.requests + self.errors)
 
-    def plus(self, other: "Amounts", factor: float = 1) -> "Amounts":
+    def plus(self, other: Amounts, factor: float = 1) -> Amounts:
         """Return the sum with a multiple of other amounts."""
         return Amounts(*(own + factor * added for own, added in zip(self, other, strict=True)))
 
@@ -66,7 +66,7 @@ class ClientCounts:
         """The amounts since the older mark."""
         return self.total.plus(self.marks[0], -1)
 
-    def add(self, other: "ClientCounts") -> None:
+    def add(self, other: ClientCounts) -> None:
         """Add the counts of another client."""
         self.requests += other.requests
         self.bytes_in += other.bytes_in

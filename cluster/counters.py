@@ -31,7 +31,7 @@ class TopicCounters:
         self.produces_below_acks_all = 0
         """The appends with acks=0 or acks=1. Only clients make those: a node's own writes wait for all replicas."""
 
-    def add(self, other: "TopicCounters") -> None:
+    def add(self, other: TopicCounters) -> None:
         """Add the counts of another instance."""
         for name in self.__slots__:
             setattr(self, name, getattr(self, name) + getattr(other, name))

@@ -174,10 +174,10 @@ def _signature(name: str, node: Function) -> str:
 def _parameters(arguments: ast.arguments) -> Iterator[str]:
     positional = [*arguments.posonlyargs, *arguments.args]
     defaults = [None] * (len(positional) - len(arguments.defaults)) + arguments.defaults
-    yield from map(_parameter, positional, defaults)
+    yield from map(_parameter, positional, defaults, strict=True)
     if arguments.vararg or arguments.kwonlyargs:
         yield "*" + (ast.unparse(arguments.vararg) if arguments.vararg else "")
-    yield from map(_parameter, arguments.kwonlyargs, arguments.kw_defaults)
+    yield from map(_parameter, arguments.kwonlyargs, arguments.kw_defaults, strict=True)
     if arguments.kwarg:
         yield f"**{ast.unparse(arguments.kwarg)}"
 

@@ -119,7 +119,7 @@ class _FixedJitter(random.Random):
         return choices[int(self.fraction * len(choices))]
 
     def randint(self, a: int, b: int) -> int:
-        # From Python 3.14 on, the inherited method does not call `randrange`.
+        # The inherited method does not call `randrange`.
         return self.randrange(a, b + 1)
 
 

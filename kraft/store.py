@@ -71,7 +71,7 @@ class RaftStore:
     @classmethod
     async def open(
         cls, disk: Disk, folder: str = FOLDER, *, segment_bytes: int = 4 << 20, wall_ms: int = 0, new_id: bytes = b""
-    ) -> "RaftStore":
+    ) -> RaftStore:
         """Open or create the store, finish what a crash interrupted, and make everything found durable.
 
         `new_id` becomes the id of a folder that has none yet. It is stored beside the vote and lost with it, so that a

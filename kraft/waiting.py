@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 
-def fail(future: "asyncio.Future[Any]", error: Exception) -> None:
+def fail(future: asyncio.Future[Any], error: Exception) -> None:
     """Fail a future, if it is not done yet.
 
     The waiting task may have ended at the same moment, for example because its client disconnected. Then nobody

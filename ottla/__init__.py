@@ -134,7 +134,7 @@ def __dir__() -> list[str]:
     return sorted([*__all__, "__version__", "sync"])
 
 
-def __getattr__(name: str) -> "Any":
+def __getattr__(name: str) -> Any:
     from importlib import import_module
 
     if name == "sync":

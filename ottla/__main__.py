@@ -14,7 +14,7 @@ def _exit_interrupted(*_: object) -> None:
     os._exit(INTERRUPTED)
 
 
-def _handle_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
+def _handle_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
     if isinstance(unraisable.exc_value, KeyboardInterrupt):
         _exit_interrupted()
     sys.__unraisablehook__(unraisable)

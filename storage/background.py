@@ -10,13 +10,11 @@ much longer.
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Generic, TypeVar
 
 from ottla.common.clock import real_time
 from ottla.common.concurrency import run_uncancelled
 from ottla.storage.work_steps import Steps
 
-T = TypeVar("T")
 SLICE_S = 0.025
 """The time after which the event loop is asked whether to continue."""
 WORK_S = 0.0005
@@ -34,7 +32,7 @@ class BackgroundThread:
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="background")
 
-    async def run_steps_in_thread(
+    async def run_steps_in_thread[T](
         self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool]
     ) -> T | None:
         """Run the steps as Disk.in_background describes. After it ends, nothing is running any more, even if it was
@@ -55,7 +53,7 @@ class BackgroundThread:
         self._thread.shutdown(wait=True)
 
 
-class _Slices(Generic[T]):
+class _Slices[T]:
     """The steps of one piece of work, as the thread runs them."""
 
     def __init__(self, steps: Steps[T]) -> None:

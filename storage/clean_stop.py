@@ -35,7 +35,7 @@ def read(disk: Disk) -> CleanStop:
     try:
         payload = checkpoint.read_known(disk, FILE, formats.IDENTITY_FILE)
         return UNKNOWN if payload is None else msgspec.msgpack.decode(payload, type=CleanStop)
-    except (UnreadableFileError, msgspec.MsgspecError):
+    except UnreadableFileError, msgspec.MsgspecError:
         return UNKNOWN
 
 

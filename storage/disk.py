@@ -7,13 +7,12 @@ disk's root, with `/` between names.
 
 import errno
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ottla.records.buffer import Buffer
 from ottla.storage.errors import DiskFullError, TooManyFilesError
 from ottla.storage.work_steps import Steps
 
-T = TypeVar("T")
 ReadAt = Callable[[int, int], memoryview]
 """`DiskFile.read` or `DiskFile.read_cached`."""
 
@@ -121,21 +120,21 @@ class Disk(Protocol):
         """Remove a file or a whole folder; no error if it does not exist. Durable on return."""
         ...
 
-    async def work(self, job: Callable[[], T]) -> T:
+    async def work[T](self, job: Callable[[], T]) -> T:
         """Run long work on this disk's files in a thread; nothing else may use the same files in the meantime.
 
         If cancelled, it still waits for the work to end. Raises the errors of the work.
         """
         ...
 
-    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
+    async def read_in_thread[T](self, file: DiskFile, job: Callable[[], T]) -> T:
         """Run a job that reads a file, without delaying syncs. Meanwhile the file may grow or be closed.
 
         Raises the errors of the job.
         """
         ...
 
-    async def in_background(
+    async def in_background[T](
         self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool] = lambda: False
     ) -> T | None:
         """Run work that may take minutes in the background, in steps as `run_steps_in_turn` does, without slowing down

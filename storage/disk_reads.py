@@ -6,14 +6,11 @@ again with the result. So all of its checks, such as the leader epoch and the hi
 
 from collections.abc import Callable, Generator, Hashable
 from functools import partial
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.disk import Disk, DiskFile, ReadAt
 from ottla.storage.errors import LogDamagedError, NotCachedError
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 
 class _Segment(Protocol):
@@ -33,7 +30,7 @@ class DiskReads:
         self._results: dict[tuple[_Segment, Hashable], tuple[int, Any]] = {}
         """The segment's size at the time, and the job's result or error."""
 
-    def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:
+    def from_cache[T](self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:
         """Run a job on the cached bytes of a segment's file. If that is not enough, continue as `from_thread`."""
         if (segment, key) not in self._results:
             try:
@@ -42,7 +39,7 @@ class DiskReads:
                 pass
         return self.from_thread(segment, key, partial(job, segment.file.read))
 
-    def from_thread(self, segment: _Segment, key: Hashable, job: Callable[[], T]) -> T:
+    def from_thread[T](self, segment: _Segment, key: Hashable, job: Callable[[], T]) -> T:
         """Return the result of a job, which must use no state of the event loop. Raises its errors, NotCachedError."""
         size, result = self._results.get((segment, key), (None, None))
         if size is None or segment.size < size:
@@ -61,10 +58,10 @@ class DiskReads:
 
 
 class _BlockingReads(DiskReads):
-    def from_cache(self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:  # noqa: ARG002
+    def from_cache[T](self, segment: _Segment, key: Hashable, job: Callable[[ReadAt], T]) -> T:  # noqa: ARG002
         return job(segment.file.read)
 
-    def from_thread(self, segment: _Segment, key: Hashable, job: Callable[[], T]) -> T:  # noqa: ARG002
+    def from_thread[T](self, segment: _Segment, key: Hashable, job: Callable[[], T]) -> T:  # noqa: ARG002
         return job()
 
 
@@ -72,15 +69,15 @@ BLOCKING: DiskReads = _BlockingReads()
 """Waits for the disk instead of raising NotCachedError."""
 
 
-class NonBlockingRead(Protocol[T_co]):
+class NonBlockingRead[T](Protocol):
     """A read that changes nothing if it raises NotCachedError."""
 
-    def __call__(self, *, reads: DiskReads) -> T_co:
+    def __call__(self, *, reads: DiskReads) -> T:
         """Read with what threads have loaded so far."""
         ...
 
 
-async def read_without_blocking(read: NonBlockingRead[T]) -> T:
+async def read_without_blocking[T](read: NonBlockingRead[T]) -> T:
     """Return the result of a read, and raise its errors. It yields to the event loop only if it needs the disk."""
     reads = DiskReads()
     while True:
@@ -91,7 +88,7 @@ async def read_without_blocking(read: NonBlockingRead[T]) -> T:
         await load()
 
 
-def read_in_steps(read: NonBlockingRead[T]) -> Generator[NotCachedError, None, T]:
+def read_in_steps[T](read: NonBlockingRead[T]) -> Generator[NotCachedError, None, T]:
     """Do the same as `read_without_blocking` in a generator, whose caller awaits each `load`."""
     reads = DiskReads()
     while True:

@@ -5,18 +5,15 @@ the disk's reserve file. They release it in small parts, because the other progr
 """
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from ottla.storage.disk import DISK_FULL_ERRNOS, Disk
 from ottla.storage.errors import DiskFullError
-
-T = TypeVar("T")
 
 RESERVE_FILE_BYTES = 4 << 20
 RELEASE_BYTES = 32 << 10
 
 
-def with_reserve(disk: Disk, write: Callable[[], T]) -> T:
+def with_reserve[T](disk: Disk, write: Callable[[], T]) -> T:
     """Call `write`, and again with more of the reserve while the disk is full. Raises its last error, OSError."""
     while True:
         try:
@@ -26,7 +23,7 @@ def with_reserve(disk: Disk, write: Callable[[], T]) -> T:
                 raise
 
 
-async def await_with_reserve(disk: Disk, write: Callable[[], Awaitable[T]]) -> T:
+async def await_with_reserve[T](disk: Disk, write: Callable[[], Awaitable[T]]) -> T:
     """Do the same as `with_reserve` for a write that is awaited."""
     while True:
         try:

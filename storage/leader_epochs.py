@@ -92,11 +92,11 @@ class LeaderEpochs:
             end_offset = start_offset
         return UNDEFINED_OFFSET
 
-    def copy(self) -> "LeaderEpochs":
+    def copy(self) -> LeaderEpochs:
         """Return a copy, which a thread can use while this object changes."""
         return LeaderEpochs(self.entries())
 
-    def merged(self, entries: Iterable[tuple[int, int]]) -> "LeaderEpochs":
+    def merged(self, entries: Iterable[tuple[int, int]]) -> LeaderEpochs:
         """Return a copy that also knows of these (epoch, offset of one of its batches)."""
         return LeaderEpochs(sorted([*self.entries(), *entries]))
 

@@ -106,7 +106,7 @@ class LogDirectory:
     @classmethod
     async def open(
         cls, disk: Disk, *, node_id: int, cluster_id: str | None = None, is_translated: bool = False
-    ) -> "LogDirectory":
+    ) -> LogDirectory:
         """Lock the folder and check that it belongs to this node. This loads no logs.
 
         The folder must belong to the cluster `cluster_id` or to none. That id is not recorded, because it may be
@@ -276,7 +276,7 @@ class LogDirectory:
                 creation.file.close()
         return [_outcome(creation) for creation in creations]
 
-    def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_PendingLog | OttlaError":
+    def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> _PendingLog | OttlaError:
         key, folder = LogKey(identity.topic_id, identity.partition), identity.folder
         assert key not in self.logs, f"{folder} exists already"
         try:

@@ -179,7 +179,7 @@ def _largest(log: LogState, end_offset: int) -> WithJobs[TimestampedOffset | Non
         passed.add(batch.header.base_offset)
 
 
-def _largest_batch(log: LogState, end_offset: int, passed: set[int]) -> WithJobs["TimedBatch | None"]:
+def _largest_batch(log: LogState, end_offset: int, passed: set[int]) -> WithJobs[TimedBatch | None]:
     """Return the first batch with the largest timestamp in its header, except those in `passed`, whose records did not
     have it.
     """
@@ -217,7 +217,7 @@ class _Batches:
         self._offset = offset  # Where the last returned batch ends.
         self._batches: deque[TimedBatch] | None = None  # Read, but not returned yet. None before the first read.
 
-    def next(self) -> WithJobs["TimedBatch | None"]:
+    def next(self) -> WithJobs[TimedBatch | None]:
         """Return the next batch, or None at the end. Raises LogDamagedError, OSError."""
         if not self._batches:
             if self._batches is not None:

@@ -8,7 +8,7 @@ as compaction does. So a crash leaves either of them. Damaged bytes for which th
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import closing, contextmanager
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.records.batch import BatchHeader
 from ottla.records.buffer import Buffer
@@ -24,8 +24,6 @@ from ottla.storage.segment import Segment
 from ottla.storage.segment_check import UNREADABLE, CheckResults, DamagedRange, EpochAt, IntactBatch, SegmentCheck
 from ottla.storage.segment_repair import PART_BYTES, RepairedFile
 from ottla.storage.work_steps import Steps, run_steps_in_turn
-
-T = TypeVar("T")
 
 
 class CopiedBatches(NamedTuple):
@@ -124,7 +122,7 @@ class LogRepair:
                         log.damage.on_change.run()
             yield segment.size
 
-    async def _check(self, job: "_Job", reserve_bytes: int) -> None:
+    async def _check(self, job: _Job, reserve_bytes: int) -> None:
         log, segment = self._log, job.segment
         if not segment.has_side_files:
             # It saves the offset index, which the check needs, and the suspicion for the next start.
@@ -208,7 +206,7 @@ class _Job:
             self.require_valid()
             raise self.log.failed("repair", error) from error
 
-    async def in_background(self, steps: Steps[T]) -> T | None:
+    async def in_background[T](self, steps: Steps[T]) -> T | None:
         """Run steps in the background. Raises LogChangedError and their errors."""
         result = await self.log.disk.in_background(steps, self.is_valid)
         self.require_valid()

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -17,8 +16,6 @@ from ottla.storage.producers.recent_snapshots import RecentSnapshots, replay_cos
 from ottla.storage.segment import Segment
 from ottla.storage.segment_check import DamagedRange
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps
-
-T = TypeVar("T")
 
 
 def replay(
@@ -114,12 +111,12 @@ def open_transactions_before(segment: Segment, reads: DiskReads) -> dict[int, in
     return reads.from_thread(segment, "snapshot", load)
 
 
-def _load_snapshot(disk: Disk, stem: str, decode: Callable[[bytes], T]) -> T | None:
+def _load_snapshot[T](disk: Disk, stem: str, decode: Callable[[bytes], T]) -> T | None:
     """Read and decode a snapshot file. Returns None if it is missing or damaged; raises UnknownFormatError."""
     try:
         saved = checkpoint.read(disk, f"{stem}.snapshot")
         return None if saved is None else decode(saved[1])
-    except (UnreadableFileError, msgspec.DecodeError):
+    except UnreadableFileError, msgspec.DecodeError:
         return None
 
 

@@ -62,7 +62,7 @@ class PartitionLog:
         repairable: bool = False,
         synced_offset: int = 0,
         progress: RecoveryProgress | None = None,
-    ) -> "PartitionLog":
+    ) -> PartitionLog:
         """Open the log in `folder`. `clean` says that the last process closed it; `now_ms` is wall-clock time.
 
         A `repairable` log opens although it is damaged, because other replicas can repair it. After an unclean start,
@@ -90,7 +90,7 @@ class PartitionLog:
     @classmethod
     def create(
         cls, disk: Disk, folder: str, config: LogConfig, start_offset: int = 0, *, now_ms: int = 0
-    ) -> "PartitionLog":
+    ) -> PartitionLog:
         """Create an empty log that begins at `start_offset`; durable with its first flush. Raises LogOfflineError."""
         return cls(begin(disk, folder, config, start_offset, now_ms=now_ms))
 

@@ -14,7 +14,6 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import TypeVar
 
 from ottla.common.concurrency import run_uncancelled, wait_for_futures
 from ottla.common.fsync import sync_file
@@ -27,8 +26,6 @@ from ottla.storage.real_file import RealFile
 from ottla.storage.real_syncs import RealSyncs, parent_of
 from ottla.storage.real_volume import RealVolume
 from ottla.storage.work_steps import Steps
-
-T = TypeVar("T")
 
 FOLDER_MODE, FILE_MODE = 0o750, 0o640
 """Owner and group only: the logs hold records and SCRAM keys."""
@@ -123,11 +120,11 @@ class RealDisk:
         self._syncs.forget_folder(source)
         self._syncs.forget_folder(target)
 
-    async def work(self, job: Callable[[], T]) -> T:
+    async def work[T](self, job: Callable[[], T]) -> T:
         """Run long work in a thread."""
         return await run_uncancelled(asyncio.get_running_loop().run_in_executor(self._threads, job))
 
-    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
+    async def read_in_thread[T](self, file: DiskFile, job: Callable[[], T]) -> T:
         """Run a job that reads a file. It can be cancelled until it has a thread."""
         assert isinstance(file, RealFile)
         async with self._read_slots:
@@ -138,7 +135,7 @@ class RealDisk:
             finally:
                 file.unpin()
 
-    async def in_background(
+    async def in_background[T](
         self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool] = lambda: False
     ) -> T | None:
         """Run work that may take minutes in the background thread."""

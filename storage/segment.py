@@ -26,7 +26,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from functools import partial
 from itertools import pairwise
 from struct import Struct
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.records.batch import (
     FLAGS_AT,
@@ -70,7 +70,6 @@ from ottla.storage.segment_check import (
 from ottla.storage.segment_name import SegmentName
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps, run_steps
 
-T = TypeVar("T")
 READ_BYTES_MAX, READ_BATCHES_MAX = 2 << 20, 2000
 """The limits of one read, except for a single larger batch. They bound its time on the event loop. Larger buffers would
 also need fresh pages from the kernel, which cost more than the copy.
@@ -370,7 +369,7 @@ class Segment:
         starts_damaged = self.damage and not self.damage[0].position
         return Crcs(crcs, None if has_entry or starts_damaged else self.fingerprint)
 
-    def _from_cache(self, reads: DiskReads, key: Hashable, job: Callable[[ReadAt], T]) -> T:
+    def _from_cache[T](self, reads: DiskReads, key: Hashable, job: Callable[[ReadAt], T]) -> T:
         try:
             return reads.from_cache(self, key, job)
         except (CorruptBatchError, OSError) as error:
@@ -562,11 +561,11 @@ class Segment:
             yield
         return False
 
-    def twin(self) -> "Segment":
+    def twin(self) -> Segment:
         """Return a second, empty object for the same files, which a thread can fill."""
         return Segment(self.disk, self._folder, self.name, self.file, self._interval)
 
-    def take_over(self, twin: "Segment") -> None:
+    def take_over(self, twin: Segment) -> None:
         """Continue with the damage that a twin's `rescan` has found, and with its indexes."""
         assert twin.end_offset == self.end_offset, (self.path, twin.end_offset, self.end_offset)
         self._expected_sum, self.crc_total = self.crc_sum, twin.crc_total
@@ -668,7 +667,7 @@ class Segment:
         rebuilt = self._rebuilt(span)
         return rebuilt.index, rebuilt.times, rebuilt.crc_total, False
 
-    def _rebuilt(self, span: Span) -> "Segment":
+    def _rebuilt(self, span: Span) -> Segment:
         twin = self.twin()
         run_steps(twin.rescan(self.file.read, span))
         if twin.damage:

@@ -60,7 +60,7 @@ class Fingerprint(NamedTuple):
     offset_sum: int = 0
     """With gaps, the sum of the base offsets in the first `size` bytes. It checks them if the offset index is lost."""
 
-    def with_batches(self, size: int, base_offsets: int) -> "Fingerprint":
+    def with_batches(self, size: int, base_offsets: int) -> Fingerprint:
         """Return the fingerprint after batches were added, given the new size and the sum of their base offsets."""
         return Fingerprint(self.first_crc, size, (self.offset_sum + base_offsets) % 2**63)
 

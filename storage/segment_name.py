@@ -48,7 +48,7 @@ class SegmentName(NamedTuple):
         """The name of the data file."""
         return f"{self.stem}.log{'.new' if self.provisional else ''}"
 
-    def published(self) -> "SegmentName":
+    def published(self) -> SegmentName:
         """Return the final name, for when everything before the segment is durable."""
         return self._replace(provisional=False)
 

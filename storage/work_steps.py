@@ -9,13 +9,11 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import AsyncExitStack
-from typing import Protocol, TypeVar
+from typing import Protocol
 from weakref import WeakKeyDictionary
 
 from ottla.common.cpu_threads import cpu_thread_slot, run_in_held_slot
 from ottla.storage.errors import NotCachedError
-
-T = TypeVar("T")
 
 
 class Job(Protocol):
@@ -25,8 +23,8 @@ class Job(Protocol):
         """Do the work."""
 
 
-Steps = Generator[None, None, T]
-WithJobs = Generator[Job | NotCachedError | None, None, T]
+type Steps[T] = Generator[None, None, T]
+type WithJobs[T] = Generator[Job | NotCachedError | None, None, T]
 """Steps for `run_steps_in_turn`, which runs the jobs and the reads that they yield in a thread."""
 
 BATCHES_PER_STEP = 256
@@ -80,7 +78,7 @@ async def yield_to_loop() -> None:
     await rounds.next()
 
 
-def run_steps(steps: Steps[T]) -> T:
+def run_steps[T](steps: Steps[T]) -> T:
     """Run all steps without a pause and return the result. Raises the errors of the work."""
     while True:
         try:
@@ -89,7 +87,7 @@ def run_steps(steps: Steps[T]) -> T:
             return end.value  # type: ignore[no-any-return]
 
 
-async def run_steps_in_turn(steps: WithJobs[T], is_valid: Callable[[], bool]) -> T | None:
+async def run_steps_in_turn[T](steps: WithJobs[T], is_valid: Callable[[], bool]) -> T | None:
     """Run the steps, yielding to the event loop in between. Returns the result, or None once `is_valid` says that the
     data of the work has changed. Raises the errors of the work.
     """

@@ -1,15 +1,11 @@
 """Shared test setup: fixed random inputs, `async def` tests, and the markers (docs/contributing/testing.md)."""
 
-import ast
 import asyncio
 import gc
 import inspect
 import random
 import signal
-import sys
-import threading
 from collections.abc import Generator
-from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -30,17 +26,6 @@ settings.load_profile("ottla")
 # A shell starts background commands with SIGINT ignored. The programs that tests interrupt would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-
-# These versions raise SystemError if two threads parse at once (python/cpython#106905). Formatting a traceback parses,
-# and the event loops of a test's threads may log one at the same moment.
-if sys.version_info[:3] < (3, 11, 8):
-    _parse, _parsing = ast.parse, threading.RLock()
-
-    def _parse_in_turn(*arguments: Any, **options: Any) -> Any:
-        with _parsing:
-            return _parse(*arguments, **options)
-
-    ast.parse = _parse_in_turn
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       # As root, because tests mount file systems and create network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run
   macos:
@@ -30,7 +30,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make demo test test-rest
   # This runner has no Linux containers, and so no node. The nightly stage `windows` tests the clients with nodes.
   windows:
@@ -42,7 +42,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: pip install --constraint constraints.txt ".[testing]"
       - run: python -c "from ottla import *; import ottla.sync"
         working-directory: ${{ runner.temp }}

@@ -17,7 +17,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - id: list
         run: |
           .ci/nightly --list > stages
@@ -37,7 +37,7 @@ jobs:
           fetch-depth: 0 # The upgrade test builds earlier commits.
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: sudo --preserve-env env "PATH=$PATH" .ci/nightly "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}

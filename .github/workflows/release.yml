@@ -20,7 +20,7 @@ jobs:
           fetch-depth: 0 # The upgrade test builds earlier commits.
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: sudo --preserve-env env "PATH=$PATH" .ci/release --check
   # A job of its own, so that the programs which the tests install cannot change what is published.
   build:
@@ -32,7 +32,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - name: Let Docker run ARM programs
         run: sudo apt-get update -qq && sudo apt-get install -qq -y qemu-user-static
       - run: IMAGE_ARCHITECTURES="amd64 arm64" .ci/release

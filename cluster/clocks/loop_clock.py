@@ -13,11 +13,7 @@ class EventLoopTime(Protocol):
 
 
 class LoopClock:
-    """Reads the time of the event loop that it is created in.
-
-    Code that needs the time for every request keeps an instance: finding the running loop costs CPython 3.11 a system
-    call.
-    """
+    """Reads the time of the event loop that it is created in."""
 
     def __init__(self, loop: EventLoopTime | None = None) -> None:
         self._loop = loop or asyncio.get_running_loop()

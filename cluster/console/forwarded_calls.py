@@ -35,7 +35,7 @@ class ForwardedLogins(Logins):
 def _named_caller(metadata: Sequence[tuple[str, bytes]]) -> Caller | None:
     try:
         caller = msgspec.json.decode(dict(metadata).get(CALLER_KEY, b""), type=Caller)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
     # The authorizer takes a caller without a listener for the broker itself.
     return caller if caller.listener else None

@@ -14,7 +14,7 @@ import inspect
 import re
 from collections.abc import AsyncGenerator, Callable, Iterable
 from functools import cache
-from typing import Annotated, Any, NamedTuple, TypeVar, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NamedTuple, cast, get_args, get_origin, get_type_hints
 from urllib.parse import parse_qs, unquote
 
 import msgspec
@@ -24,8 +24,6 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 
 PREFIX = "/api/v1"
 QUERY_FIELDS_MAX = 64
-
-MethodT = TypeVar("MethodT", bound=Callable[..., Any])
 
 
 class ApiRequest(msgspec.Struct, frozen=True):
@@ -52,7 +50,7 @@ class Download(NamedTuple):
 
     file_name: str
     content_type: str
-    chunks: AsyncGenerator[bytes, None]
+    chunks: AsyncGenerator[bytes]
 
 
 class ApiRoute(NamedTuple):
@@ -108,7 +106,7 @@ def _decode_segment(segment: str) -> str:
     return segment[1:] if re.fullmatch(r"~+\.\.?", segment) else unquote(segment)
 
 
-def route(method: str, pattern: str) -> Callable[[MethodT], MethodT]:
+def route[MethodT: Callable[..., Any]](method: str, pattern: str) -> Callable[[MethodT], MethodT]:
     """Mark a method as an operation of the API.
 
     Args:
@@ -145,7 +143,7 @@ class ApiCall(NamedTuple):
     request: ApiRequest
     path_fields: dict[str, str]
 
-    async def call_operation(self) -> msgspec.Struct | Download | AsyncGenerator[msgspec.Struct, None]:
+    async def call_operation(self) -> msgspec.Struct | Download | AsyncGenerator[msgspec.Struct]:
         """Return the operation's result. The caller must close a generator. Raises OttlaError."""
         parameters = self.route.decode_request(self.request, self.path_fields)
         result = getattr(self.owner, self.route.name)(self.request.caller, parameters)

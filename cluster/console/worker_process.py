@@ -82,7 +82,7 @@ class WorkerBusyError(OttlaError):
 class ConsoleWorker:
     """Passes the requests of one node to its worker. Call `close` when the node stops."""
 
-    def __init__(self, config: NodeConfig, metadata: Metadata, peer_tls: "PeerTls | None") -> None:
+    def __init__(self, config: NodeConfig, metadata: Metadata, peer_tls: PeerTls | None) -> None:
         self._node_id = config.node_id
         self._metadata = metadata
         self._peer_tls = peer_tls
@@ -90,7 +90,7 @@ class ConsoleWorker:
         self._general = _WorkerSlot(config.node_id, settings)
         self._for_filters = _WorkerSlot(config.node_id, settings)
 
-    async def call_worker(self, request: ApiRequest) -> bytes | AsyncGenerator[bytes, None] | Download:
+    async def call_worker(self, request: ApiRequest) -> bytes | AsyncGenerator[bytes] | Download:
         """Return an operation's JSON, a generator of the JSON of its events, or its file.
 
         The caller must close a generator, which cancels the operation. Raises OttlaError, and so do the generators.
@@ -109,7 +109,7 @@ class ConsoleWorker:
         await self._general.close()
         await self._for_filters.close()
 
-    async def _exchange(self, request: ApiRequest) -> AsyncGenerator[bytes, None]:
+    async def _exchange(self, request: ApiRequest) -> AsyncGenerator[bytes]:
         """Yield the head of the reply, then its data."""
         slot = self._for_filters if "filter" in parse_qs(request.query) else self._general
         slot.begin_request(client_of(request.caller))

@@ -6,13 +6,13 @@ Model: Kafka's CoordinatorRuntime.
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Generic, Protocol
+from typing import Any, Protocol
 
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.coordination.state_machine import MachineT, MachineT_co
+from ottla.cluster.coordination.state_machine import CoordinatorStateMachine
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.common.callbacks import Callbacks
@@ -40,15 +40,15 @@ class CoordinatorService(Protocol):
         """Close all shards, because another broker may lead their partitions by now."""
 
 
-class StateMachineFactory(Protocol[MachineT_co]):
+class StateMachineFactory[MachineT: CoordinatorStateMachine[Any]](Protocol):
     """Creates the state machines that a runtime coordinates."""
 
-    def new_machine(self) -> MachineT_co:
+    def new_machine(self) -> MachineT:
         """Return a state machine without any loaded records."""
         ...
 
 
-class CoordinatorRuntime(Generic[MachineT]):
+class CoordinatorRuntime[MachineT: CoordinatorStateMachine[Any]]:
     """Runs one state machine for each partition of a topic that this broker leads."""
 
     def __init__(

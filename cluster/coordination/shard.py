@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 from itertools import count
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ottla.cluster.coordination.batches import batches, stored_records
 from ottla.cluster.coordination.deadlines import Deadlines
@@ -25,8 +25,8 @@ from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.state_machine import (
     CoordinatorEvent,
     CoordinatorRequest,
+    CoordinatorStateMachine,
     JoinsTransactions,
-    MachineT,
     TracksOffsets,
 )
 from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, PendingReply
@@ -47,7 +47,6 @@ from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend, Tra
 
 log = get_logger("coordination")
 
-AnswerT = TypeVar("AnswerT")
 LOAD_BYTES = 1 << 20
 WRITE_RETRY_S = 1.0
 LEASE_CHECK_S = 0.05
@@ -55,7 +54,7 @@ RECORDS_PER_STEP = 1000
 """One step of loading reads this many records, which takes two or three milliseconds."""
 
 
-class CoordinatorShard(Generic[MachineT]):
+class CoordinatorShard[MachineT: CoordinatorStateMachine[Any]]:
     """Stores a state machine in the log of a partition, for one leader epoch."""
 
     def __init__(
@@ -230,7 +229,7 @@ class CoordinatorShard(Generic[MachineT]):
                 return record.value
         return None
 
-    async def call_within(self, request: CoordinatorRequest[MachineT, AnswerT], timeout_s: float) -> AnswerT:
+    async def call_within[AnswerT](self, request: CoordinatorRequest[MachineT, AnswerT], timeout_s: float) -> AnswerT:
         """Like `call`, but raise CoordinatorNotAvailableError after `timeout_s`. The change may still commit."""
         try:
             async with asyncio.timeout(timeout_s):
@@ -240,7 +239,7 @@ class CoordinatorShard(Generic[MachineT]):
                 f"{self.partition.name} has not committed the change within {timeout_s:g} s: send it again"
             ) from None
 
-    async def call(self, request: CoordinatorRequest[MachineT, AnswerT]) -> AnswerT:
+    async def call[AnswerT](self, request: CoordinatorRequest[MachineT, AnswerT]) -> AnswerT:
         """Process a request, store its records, and wait for the answer. Raises CoordinatorError."""
         machine = self.require_loaded()
         pending_reply: PendingReply[AnswerT] = PendingReply(next(self._reply_numbers))
@@ -321,7 +320,7 @@ class CoordinatorShard(Generic[MachineT]):
             self._apply_committed(step, key, appended.base_offset)
             return
 
-        def settled(future: "asyncio.Future[None]") -> None:
+        def settled(future: asyncio.Future[None]) -> None:
             error = future.exception()
             if error is None:
                 self._apply_committed(step, key, appended.base_offset)

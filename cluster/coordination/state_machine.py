@@ -5,13 +5,11 @@ has the key that clients send in FindCoordinator.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.records.transactions import Marker
-
-AnswerT = TypeVar("AnswerT")
 
 
 class StateRecord(Protocol):
@@ -27,10 +25,7 @@ class StateRecord(Protocol):
         ...
 
 
-RecordT = TypeVar("RecordT", bound=StateRecord)
-
-
-class CoordinatorStateMachine(Protocol[RecordT]):
+class CoordinatorStateMachine[RecordT: StateRecord](Protocol):
     """Makes decisions based on its log. Loading calls `read` for each record, then `read_all`, then `loaded`."""
 
     def read(self, key: bytes, value: bytes | None, now: Timestamps, /) -> None:
@@ -91,12 +86,7 @@ class JoinsTransactions(Protocol):
         ...
 
 
-MachineT = TypeVar("MachineT", bound=CoordinatorStateMachine[Any])
-MachineT_co = TypeVar("MachineT_co", bound=CoordinatorStateMachine[Any], covariant=True)
-MachineT_contra = TypeVar("MachineT_contra", bound=CoordinatorStateMachine[Any], contravariant=True)
-
-
-class CoordinatorRequest(Protocol[MachineT_contra, AnswerT]):
+class CoordinatorRequest[MachineT: CoordinatorStateMachine[Any], AnswerT](Protocol):
     """A request that concerns one part and expects an answer."""
 
     @property
@@ -105,13 +95,13 @@ class CoordinatorRequest(Protocol[MachineT_contra, AnswerT]):
         ...
 
     def decide(
-        self, machine: MachineT_contra, pending_reply: PendingReply[AnswerT], now: Timestamps, /
+        self, machine: MachineT, pending_reply: PendingReply[AnswerT], now: Timestamps, /
     ) -> CoordinatorStep[Any]:
         """Decide on the request. Raises OttlaError without having changed anything."""
         ...
 
 
-class CoordinatorEvent(Protocol[MachineT_contra]):
+class CoordinatorEvent[MachineT: CoordinatorStateMachine[Any]](Protocol):
     """An event that expects no answer."""
 
     @property
@@ -119,6 +109,6 @@ class CoordinatorEvent(Protocol[MachineT_contra]):
         """Return the key of the part whose deadlines may change."""
         ...
 
-    def steps(self, machine: MachineT_contra, now: Timestamps, /) -> Iterable[CoordinatorStep[Any]]:
+    def steps(self, machine: MachineT, now: Timestamps, /) -> Iterable[CoordinatorStep[Any]]:
         """Yield the resulting steps; each is performed before the next one is requested."""
         ...

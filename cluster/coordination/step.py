@@ -7,19 +7,15 @@ its records are committed in this leader epoch. If they are not, every pending r
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 import msgspec
 
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 
-AnswerT = TypeVar("AnswerT")
-RecordT = TypeVar("RecordT")
-StepT = TypeVar("StepT", bound="CoordinatorStep[Any]")
 
-
-class PendingReply(int, Generic[AnswerT]):
+class PendingReply[AnswerT](int):
     """Identifies one waiting request and carries the type of its answer."""
 
     __slots__ = ()
@@ -32,7 +28,7 @@ class CoordinatorReply(NamedTuple):
     response: Any
 
 
-class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
+class CoordinatorStep[RecordT](msgspec.Struct):
     """The decision of a state machine: records to store, answers to send, and follow-up steps."""
 
     records: list[RecordT] = msgspec.field(default_factory=list)
@@ -44,7 +40,7 @@ class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
     producer: ProducerIdAndEpoch | None = None
     """The records belong to this producer's transaction (`JoinsTransactions`)."""
 
-    def answer(self, pending_reply: PendingReply[AnswerT], response: AnswerT | OttlaError) -> Self:
+    def answer[AnswerT](self, pending_reply: PendingReply[AnswerT], response: AnswerT | OttlaError) -> Self:
         """Add an answer."""
         self.answers.append(CoordinatorReply(pending_reply, response))
         return self
@@ -66,7 +62,9 @@ class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
         self.on_failure = partial(_run_both, before, on_failure)
 
 
-def _run_both(first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError) -> StepT:
+def _run_both[StepT: CoordinatorStep[Any]](
+    first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError
+) -> StepT:
     step = first(cause)
     step.extend(second(cause))
     return step

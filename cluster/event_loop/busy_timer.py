@@ -1,14 +1,12 @@
 """Measures how long a coroutine occupies the event loop."""
 
 from collections.abc import Coroutine, Generator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ottla.common.clock import real_time
 
-T = TypeVar("T")
 
-
-class BusyTimer(Generic[T]):
+class BusyTimer[T]:
     """Runs a coroutine when it is awaited."""
 
     def __init__(self, work: Coroutine[Any, Any, T]) -> None:

@@ -2,12 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class RecentResult(Generic[T]):
+class RecentResult[T]:
     """Repeats an operation only if its last run began at least `max_age_s` ago. One run is in progress at a time."""
 
     def __init__(self, operation: Callable[[], Awaitable[T]], max_age_s: float) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 from ottla.common.backoff import Backoff
 from ottla.errors import ErrorCode, OttlaError
@@ -12,14 +11,12 @@ FIRST_PAUSE_S, MAX_PAUSE_S = 0.02, 0.5
 """The first retry comes soon: a new leader is often elected within milliseconds."""
 GROWTH = 1.5
 
-ResultT = TypeVar("ResultT")
-
 
 class RetryTimeoutError(Exception):
     """No attempt has succeeded in time. The text ends the caller's own message: "within 2 s: the last error"."""
 
 
-async def retry_with_backoff(
+async def retry_with_backoff[ResultT](
     attempt: Callable[[float], Awaitable[ResultT]],
     timeout_s: float,
     attempt_s: float = float("inf"),

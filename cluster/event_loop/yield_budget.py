@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.common.clock import real_time
 from ottla.common.interleaving import INTERLEAVING
@@ -13,9 +13,6 @@ FREED_PER_STEP = 1000
 """Number of items that are freed at once."""
 SORTED_PER_STEP = 10_000
 """Number of names that are sorted at once."""
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 
 class YieldBudget:
@@ -38,7 +35,7 @@ class YieldBudget:
             self._since_s = real_time.perf_counter()
 
 
-async def collect_in_pieces(items: Iterable[T], yield_budget: YieldBudget | None = None) -> tuple[T, ...]:
+async def collect_in_pieces[T](items: Iterable[T], yield_budget: YieldBudget | None = None) -> tuple[T, ...]:
     """Collect the items of a generator in pieces. Its source must not change before this returns.
 
     If the items are only a part of a response, pass the budget of the whole response.
@@ -51,7 +48,9 @@ async def collect_in_pieces(items: Iterable[T], yield_budget: YieldBudget | None
     return tuple(collected)
 
 
-async def group_in_pieces(pairs: Iterable[tuple[T, U]], yield_budget: YieldBudget | None = None) -> dict[T, list[U]]:
+async def group_in_pieces[T, U](
+    pairs: Iterable[tuple[T, U]], yield_budget: YieldBudget | None = None
+) -> dict[T, list[U]]:
     """Return the values of each key, under the conditions of `collect_in_pieces`."""
     yield_budget = yield_budget or YieldBudget()
     groups: dict[T, list[U]] = {}
@@ -72,7 +71,7 @@ async def sort_in_pieces(items: Iterable[str]) -> Iterator[str]:
     return merge(*runs)
 
 
-async def map_in_pieces(
+async def map_in_pieces[T, U](
     items: Iterable[T], function: Callable[[T], U], yield_budget: YieldBudget | None = None
 ) -> list[U]:
     """Apply a function to each item, under the conditions of `collect_in_pieces`."""

@@ -213,7 +213,7 @@ class HealthMonitor:
                 continue
             try:
                 await self._router.ping(peer, BROKEN_ROUND_TRIP_MS / 1000)
-            except (PeerGoneError, PeerRefusedError):
+            except PeerGoneError, PeerRefusedError:
                 await asyncio.sleep(CHECK_S)
                 continue
             # After a slow answer, the next ping shows at once whether one of the processes was only paused.

@@ -104,7 +104,7 @@ def _decoded(key: bytes, value: bytes) -> tuple[str, OffsetPartition, CommittedO
         topic = key[topic_at + 2 : index_at].decode()
         length_plus_one, metadata_at = read_uvarint(memoryview(value), _VALUE_START.size)
         metadata = value[metadata_at:metadata_end].decode()
-    except (UnicodeDecodeError, WireError, IndexError):
+    except UnicodeDecodeError, WireError, IndexError:
         return None
     if not length_plus_one or metadata_at + length_plus_one - 1 != metadata_end:
         return None

@@ -4,13 +4,8 @@ Of two committed records for one key, the later one in the log counts, in whiche
 Compaction keeps the same one, so a coordinator that loads a compacted log has the same offsets.
 """
 
-from typing import Generic, TypeVar
 
-KeyT = TypeVar("KeyT")
-ValueT = TypeVar("ValueT")
-
-
-class PendingOffsets(Generic[KeyT, ValueT]):
+class PendingOffsets[KeyT, ValueT]:
     """Holds offsets, encoded or decoded, until the marker of their producer."""
 
     def __init__(self) -> None:

@@ -1,7 +1,7 @@
 """Requests and events of group coordinators. Pure."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -27,10 +27,7 @@ class _OfGroup(Protocol):
     group_id: str
 
 
-RequestT = TypeVar("RequestT", bound=_OfGroup)
-
-
-class _KafkaRequest(Struct, Generic[RequestT], frozen=True):
+class _KafkaRequest[RequestT: _OfGroup](Struct, frozen=True):
     """A request with the fields of Kafka's protocol."""
 
     request: RequestT

@@ -42,7 +42,7 @@ class TopicsSnapshot:
             self._names = {topic.topic_id: name for name, topic in self.by_name.items()}
         return self._names.get(topic_id)
 
-    def deleted_since(self, before: "TopicsSnapshot") -> list[str]:
+    def deleted_since(self, before: TopicsSnapshot) -> list[str]:
         """Return the names of topics deleted since `before`, even if new topics have the same names."""
         return [
             name

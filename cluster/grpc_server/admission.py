@@ -58,7 +58,7 @@ class RefusalStatus(NamedTuple):
     trailers: tuple[tuple[str, str | bytes], ...]
 
     @classmethod
-    def of(cls, problem: str) -> "RefusalStatus":
+    def of(cls, problem: str) -> RefusalStatus:
         """Return the status of an OverloadedError."""
         error = OverloadedError(f"this node is overloaded, and {problem}; it has not read the request: send it later")
         status, pushback = to_status(status_of(error)), (PUSHBACK_KEY, str(error.retry_after_ms))
@@ -86,7 +86,7 @@ class QueueLimits(NamedTuple):
     """For the admitted calls. Their copies take a few times as much."""
 
     @classmethod
-    def of(cls, max_calls: int, shares: QueueShares, min_window_bytes: int = MIN_WINDOW_BYTES) -> "QueueLimits":
+    def of(cls, max_calls: int, shares: QueueShares, min_window_bytes: int = MIN_WINDOW_BYTES) -> QueueLimits:
         """Return the limits for `queued.max.grpc.calls` and `grpc.min.window.bytes` that fit into a queue's memory."""
         window_bytes = min(max(shares.unread_bytes // USUAL_CALLS, min_window_bytes), MAX_WINDOW_BYTES)
         return cls(

@@ -54,7 +54,7 @@ async def _try_server() -> None:
             await server.stop(None)
 
 
-async def _try_calls(channel: Any, service: "_CheckService") -> None:
+async def _try_calls(channel: Any, service: _CheckService) -> None:
     _expect(await channel.unary_unary(f"/{SERVICE}/Echo")(b"request", metadata=[TRAILER]), b"request")
     refused = channel.unary_unary(f"/{SERVICE}/Echo")(b"")
     _expect((await refused.code(), *await refused.trailing_metadata()), (grpc.StatusCode.UNAVAILABLE, TRAILER))

@@ -36,7 +36,7 @@ import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, NoReturn, TypeVar, cast
+from typing import Any, NamedTuple, NoReturn, cast
 
 import grpc
 import grpc.aio
@@ -80,7 +80,6 @@ NO_DEADLINE_S = 1e8
 
 Metadata = Sequence[tuple[str, str | bytes]]
 Event = Any
-T = TypeVar("T")
 
 
 class _State(enum.Enum):
@@ -128,7 +127,7 @@ class _Method(NamedTuple):
 class _Accepts:
     """Asks one of the core's queues for calls: freely while there is a budget for refusals, else one per answer."""
 
-    def __init__(self, server: "BurstServer", request_call: Callable[[object], object], path: str = "") -> None:
+    def __init__(self, server: BurstServer, request_call: Callable[[object], object], path: str = "") -> None:
         """`path` is the queue's only method, which the core does not report."""
         self.path = path.encode()
         self.budget = REFUSALS_AT_ONCE
@@ -317,7 +316,7 @@ class BurstServer:
         burst = self._stream_burst
         return burst if burst and self.state is _State.SERVING and burst.has_room() else None
 
-    async def finish_operation(self, operation: asyncio.Future[T], burst: _Burst | None) -> T:
+    async def finish_operation[T](self, operation: asyncio.Future[T], burst: _Burst | None) -> T:
         """Return the result of a stream's operation, without yielding if its event is ready and fits into `burst`."""
         # A new call must not inherit the context variables of this stream, such as its caller.
         while burst and self._context.run(self._handle_event, self._queue.poll(WITHOUT_WAITING)):
@@ -349,7 +348,7 @@ class BurstServer:
         elif not (queue.calls.may_refuse and queue.refuse_without_room(call, call.peer(), call.left_s())):
             self.tasks[call] = self.loop.create_task(call.serve_call())
 
-    def watch_later(self, call: "_Call") -> None:
+    def watch_later(self, call: _Call) -> None:
         """Call `watch_caller` within WATCH_S, unless the call has left `unwatched` by then."""
         self.unwatched[call] = None
         self._watch_timer = self._watch_timer or self.loop.call_later(WATCH_S, self._watch_callers)

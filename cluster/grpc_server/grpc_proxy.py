@@ -129,11 +129,11 @@ class GrpcProxy:
         if self._folder:
             shutil.rmtree(self._folder, ignore_errors=True)
 
-    def find_connection(self, peer: str) -> "ProxiedConnection | None":
+    def find_connection(self, peer: str) -> ProxiedConnection | None:
         """Return the connection of a call by gRPC's name for its peer; None if it has ended or is not the proxy's."""
         return self._connections.get(unquote(peer))
 
-    def connect_to_server(self, connection: "ProxiedConnection") -> socket.socket | None:
+    def connect_to_server(self, connection: ProxiedConnection) -> socket.socket | None:
         """Register a new connection, and return its socket to the library's server, or None to refuse it."""
         if len(self._connections) >= self._connections_max or self._pending.total >= PENDING_MAX:
             if not self._pending.total:
@@ -158,7 +158,7 @@ class GrpcProxy:
                 connection.start_holding()
         return inner
 
-    def request_bytes(self, connection: "ProxiedConnection", count: int) -> int:
+    def request_bytes(self, connection: ProxiedConnection, count: int) -> int:
         """Record that a connection without a login holds `count` more bytes. Returns how many it may pass on now."""
         granted = self._budget.request_bytes(connection, connection.address, count, asyncio.get_running_loop().time())
         self._schedule_turns()
@@ -183,25 +183,25 @@ class GrpcProxy:
         for fileno, _ in poll.poll(0):
             connections[fileno].abort()
 
-    def _time_out(self, connection: "ProxiedConnection") -> None:
+    def _time_out(self, connection: ProxiedConnection) -> None:
         """Health checks need no login and end like this, too, so it is no reason for a warning."""
         reason = f"no login within {self._login_timeout_s:g} s (sasl.server.login.timeout.ms)"
         self._log_refusal(connection, reason, logging.INFO)
         connection.abort()
 
-    def note_login(self, connection: "ProxiedConnection") -> None:
+    def note_login(self, connection: ProxiedConnection) -> None:
         """Read a connection at full speed. Keep it even if the listener is full, and after the login timeout."""
         if connection in self._login_deadlines:
             self._budget.note_login(connection)
             connection.stop_holding()
         self._end_pending(connection)
 
-    def note_failed_login(self, connection: "ProxiedConnection") -> None:
+    def note_failed_login(self, connection: ProxiedConnection) -> None:
         """Close a connection soon if its next login would have to wait behind the rest of a large refused request."""
         if connection in self._login_deadlines:
             asyncio.get_running_loop().call_later(REFUSAL_S, self._close_if_full, connection)
 
-    def count_call_without_login(self, connection: "ProxiedConnection") -> None:
+    def count_call_without_login(self, connection: ProxiedConnection) -> None:
         """Close a logged-in connection that makes too many such calls. Before a login, `ReadBudget` limits them."""
         if connection in self._login_deadlines or connection.name not in self._connections:
             return
@@ -215,16 +215,16 @@ class GrpcProxy:
             self._log_refusal(connection, reason)
             connection.abort()
 
-    def _close_if_full(self, connection: "ProxiedConnection") -> None:
+    def _close_if_full(self, connection: ProxiedConnection) -> None:
         if connection in self._login_deadlines and connection.is_full:
             connection.abort()
 
-    def _end_pending(self, connection: "ProxiedConnection") -> None:
+    def _end_pending(self, connection: ProxiedConnection) -> None:
         self._pending.discard_item(connection.address, connection)
         if (deadline := self._login_deadlines.pop(connection, None)) is not None:
             deadline.cancel()
 
-    def forget_connection(self, connection: "ProxiedConnection") -> None:
+    def forget_connection(self, connection: ProxiedConnection) -> None:
         """Stop serving the calls of a connection. Call it before its socket closes, which frees the socket's name."""
         self._end_pending(connection)
         self._budget.forget_connection(connection)
@@ -249,7 +249,7 @@ class GrpcProxy:
             raise
         return inner
 
-    def _log_refusal(self, connection: "ProxiedConnection", reason: str, level: int = logging.WARNING) -> None:
+    def _log_refusal(self, connection: ProxiedConnection, reason: str, level: int = logging.WARNING) -> None:
         listener = self._endpoint.name
         self._limited_log.write(level, "connection closed", listener=listener, peer=connection.host, reason=reason)
 

@@ -5,15 +5,13 @@ gRPC's server would end them with CANCELLED, which clients do not retry.
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 
 CLOSE_TIMEOUT_S = 1.0
 STOPPING = "this node is stopping: send the request to another node"
-
-T = TypeVar("T")
 
 
 class StoppingError(OttlaError):
@@ -35,7 +33,7 @@ class OpenCalls:
         if self._closing:
             raise StoppingError(STOPPING)
 
-    async def finish(self, work: Awaitable[T]) -> T:
+    async def finish[T](self, work: Awaitable[T]) -> T:
         """Return the result of `work`. Raises StoppingError if the node stops first."""
         task = asyncio.current_task()
         assert task is not None

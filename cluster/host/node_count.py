@@ -26,7 +26,7 @@ def read_count(first: NodeConfig) -> int | None:
         return None
     try:
         return COUNTS[path.read_text("ascii", "replace").strip()]
-    except (KeyError, FileNotFoundError):
+    except KeyError, FileNotFoundError:
         raise DataDirectoryError(f"{path} is damaged or missing; write the number of this host's nodes to it") from None
 
 

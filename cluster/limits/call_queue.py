@@ -24,7 +24,7 @@ may be unable to send the rest of a slow request until the node has read a waiti
 
 import enum
 from collections import OrderedDict
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 MIN_RESERVED_BYTES, MAX_RESERVED_BYTES = 16 << 10, 1 << 20
 READING_S, RUNNING_S = 0.1, 1.0
@@ -42,8 +42,6 @@ SPARE_FRACTION = 0.25
 MAX_WAIT_GROWTH = 4
 """A call is expected to wait at most this many times as long as the last one did, because short waits say little."""
 
-T = TypeVar("T")
-
 
 class RefusalReason(enum.StrEnum):
     """Why a call is not served."""
@@ -53,7 +51,7 @@ class RefusalReason(enum.StrEnum):
     SLOW_REQUEST = "slow_request"
 
 
-class Decisions(NamedTuple, Generic[T]):
+class Decisions[T](NamedTuple):
     """The calls whose requests may be read now, and the slow ones that were removed from the queue."""
 
     admitted: list[T]
@@ -64,7 +62,7 @@ _WAITING, _READING, _SLOW, _RUNNING = range(4)
 """The states of a call. Each member of an enum would cost as much as a function call."""
 
 
-class _Client(Generic[T]):
+class _Client[T]:
     __slots__ = ("calls", "connections", "last_place", "last_wait_s", "name", "reserved_bytes", "turns", "waiting")
 
     def __init__(self, name: str) -> None:
@@ -81,7 +79,7 @@ class _Client(Generic[T]):
         return self.last_wait_s * min(self.waiting / self.last_place, MAX_WAIT_GROWTH)
 
 
-class _Connection(Generic[T]):
+class _Connection[T]:
     __slots__ = ("calls", "name", "slow_requests", "waiting")
 
     def __init__(self, name: str) -> None:
@@ -90,7 +88,7 @@ class _Connection(Generic[T]):
         self.calls = self.slow_requests = 0
 
 
-class _Entry(Generic[T]):
+class _Entry[T]:
     __slots__ = ("arrived_s", "client", "connection", "place", "reserved_bytes", "state")
 
     def __init__(self, client: _Client[T], connection: _Connection[T], arrived_s: float) -> None:
@@ -117,7 +115,7 @@ class _AnswerRate:
         self.count, self.since_s = 0, now_s
 
 
-class CallQueue(Generic[T]):
+class CallQueue[T]:
     """The unanswered calls of one queue. Call `admit_calls` after each change, and at `next_expiry_s`."""
 
     def __init__(self, max_calls: int, max_slow_requests: int, budget_bytes: int) -> None:
@@ -276,5 +274,5 @@ class CallQueue(Generic[T]):
         entry.reserved_bytes = size
 
 
-def _has_expired(expiries_s: OrderedDict[T, float], now_s: float) -> bool:
+def _has_expired[T](expiries_s: OrderedDict[T, float], now_s: float) -> bool:
     return bool(expiries_s) and next(iter(expiries_s.values())) <= now_s

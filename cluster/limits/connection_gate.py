@@ -41,7 +41,7 @@ class ConnectionGate:
         may_limit = self._rate != UNLIMITED or (self.quotas is not None and self.quotas.may_limit)
         return GatedConnection(self, protocol) if may_limit else protocol
 
-    def connection_arrived(self, connection: "GatedConnection") -> None:
+    def connection_arrived(self, connection: GatedConnection) -> None:
         """Admit a connection now, or let it wait."""
         if not self._waiting.share_of(connection.address) and self._try_acquire(connection):
             connection.admit()
@@ -52,7 +52,7 @@ class ConnectionGate:
         if self._retry is None:
             self._retry = asyncio.get_running_loop().call_later(RETRY_S, self._admit_waiting)
 
-    def connection_left(self, connection: "GatedConnection") -> None:
+    def connection_left(self, connection: GatedConnection) -> None:
         """Forget a connection that no longer waits."""
         self._waiting.discard_item(connection.address, connection)
 
@@ -62,7 +62,7 @@ class ConnectionGate:
             self.connection_left(connection)
             connection.abort()
 
-    def _try_acquire(self, connection: "GatedConnection") -> bool:
+    def _try_acquire(self, connection: GatedConnection) -> bool:
         now_s = asyncio.get_running_loop().time()
         if not self._bucket.has_token(self._rate, now_s):
             return False
@@ -89,7 +89,7 @@ class ConnectionGate:
                 self._refuse(connection)
         self._retry = loop.call_later(RETRY_S, self._admit_waiting) if self._waiting.total else None
 
-    def _refuse(self, connection: "GatedConnection") -> None:
+    def _refuse(self, connection: GatedConnection) -> None:
         self.connection_left(connection)
         connection.abort()
         self._limited_log.write(

@@ -32,7 +32,7 @@ Body = bytes | bytearray
 class _Item(NamedTuple):
     """What follows a tag that adds to the items."""
 
-    inner: "dict[int, _Item] | None" = None
+    inner: dict[int, _Item] | None = None
     """For a message: its own items, by tag."""
     is_packed: bool = False
 

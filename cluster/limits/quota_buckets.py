@@ -7,7 +7,7 @@ contains is throttled until the bucket is back at zero, so in the long run it ge
 import math
 from collections import OrderedDict
 from collections.abc import Coroutine, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.cluster.event_loop.busy_timer import BusyTimer
 from ottla.cluster.security.caller import Caller
@@ -33,8 +33,6 @@ REQUEST_THROTTLE_MAX_S = 1.0
 
 
 THROTTLE_MAX_MS = 2**31 - 1
-
-T = TypeVar("T")
 
 
 class ThrottlingQuotaExceededError(OttlaError):
@@ -150,7 +148,7 @@ class ClientQuotas:
         """Return how long a connection must be throttled for the request time of its client."""
         return min(self.throttle_s(caller, REQUEST_PERCENTAGE), REQUEST_THROTTLE_MAX_S)
 
-    async def timed(self, caller: Caller, work: Coroutine[Any, Any, T]) -> T:
+    async def timed[T](self, caller: Caller, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of a request's handler, and count its time."""
         timer = BusyTimer(work)
         try:

@@ -26,7 +26,6 @@ While connections wait, only `grant_turns` refills their bucket. A busy node cal
 
 from collections import Counter
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 FIRST_BYTES = 1 << 10
 """How much of each connection comes out of the first bucket."""
@@ -39,9 +38,6 @@ BURST_BYTES = 32 << 10
 TURN_INTERVAL_S = 0.02
 USAGE_INTERVAL_S = 10.0
 """What the addresses have used is forgotten this often, which bounds their number."""
-
-T = TypeVar("T")
-"""The key by which the caller names a connection."""
 
 
 @dataclass(slots=True)
@@ -61,7 +57,7 @@ class _Connection:
         return min(self.waiting_bytes, limit)
 
 
-class _Bucket(Generic[T]):
+class _Bucket[T]:
     def __init__(self, bytes_per_s: int) -> None:
         self.bytes_per_s = bytes_per_s
         self.left_bytes = float(BURST_BYTES)
@@ -73,7 +69,7 @@ class _Bucket(Generic[T]):
         self.left_bytes = min(self.left_bytes + count, BURST_BYTES)
 
 
-class ReadBudget(Generic[T]):
+class ReadBudget[T]:
     """Limits the bytes that one listener reads from connections without a login.
 
     While `has_waiting` is true, call `grant_turns` every TURN_INTERVAL_S.

@@ -62,7 +62,7 @@ class SendBudget:
         """Return a budget of `queued.max.response.bytes`, reduced to fit into the node's memory."""
         return cls(min(config.queued_max_response_bytes, read_shares(config).responses_bytes))
 
-    def reserve(self, principal: str, connection: Hashable) -> "Reservation":
+    def reserve(self, principal: str, connection: Hashable) -> Reservation:
         """Return an empty reservation for one response."""
         return Reservation(self, Recipient(principal, connection))
 

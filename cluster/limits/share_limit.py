@@ -1,14 +1,10 @@
 """Divides a coordinator's room for share groups or their states among principals. Pure."""
 
-from typing import Generic, TypeVar
-
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.security.fair_shares import FairShares
 
-T = TypeVar("T")
 
-
-class ShareLimit(Generic[T]):
+class ShareLimit[T]:
     """Limits items that are never evicted. A principal gets another one while it has fewer than there is room for.
 
     So one principal gets half of the limit, and leaves the others as much. Clients without a login cannot be told

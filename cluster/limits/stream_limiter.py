@@ -34,7 +34,7 @@ class StreamLimiter:
         self.waiting_pulls = SharedLimit(limit_bytes // STREAM_BYTES // 2)
         """Pulls that may wait get half of the slots. The rest stays free for streams, and for pulls that find a job."""
 
-    def open_slot(self, principal: str) -> "StreamSlot":
+    def open_slot(self, principal: str) -> StreamSlot:
         """Count one stream until its slot is closed. Raises TooManyStreamsError."""
         return StreamSlot(self._limit, principal)
 

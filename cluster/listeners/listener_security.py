@@ -16,7 +16,7 @@ class ListenerSecurity:
     """Says how a listener encrypts its connections and identifies its clients."""
 
     def __init__(
-        self, protocol: SecurityProtocol, tls: "ListenerTls | None", sasl: SaslSettings, gate: ConnectionGate
+        self, protocol: SecurityProtocol, tls: ListenerTls | None, sasl: SaslSettings, gate: ConnectionGate
     ) -> None:
         assert protocol.uses_tls == (tls is not None)
         self.protocol = protocol

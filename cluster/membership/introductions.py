@@ -19,7 +19,7 @@ async def request_introduction(network: PeerNetwork, peer: Peer) -> NodeIntroduc
     """Return the introduction of the node at this address, even if its id is unexpected; None if it fails."""
     try:
         return _decoder.decode(with_directory_id(await network.call(peer, INTRODUCE, b"", TIMEOUT_S)))
-    except (OttlaError, msgspec.MsgspecError):
+    except OttlaError, msgspec.MsgspecError:
         return None
 
 

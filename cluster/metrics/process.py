@@ -26,6 +26,6 @@ def process_facts() -> ProcessFacts:
     try:
         process = psutil.Process()
         return ProcessFacts(cpu_s, process.memory_info().rss, process.num_fds(), max_files, process.create_time())
-    except (OSError, psutil.Error):
+    except OSError, psutil.Error:
         # Linux answers through files, which a process at its limit cannot open. It counts the peak memory in KiB.
         return ProcessFacts(cpu_s, used.ru_maxrss * 1024, 0, max_files, 0.0)

@@ -100,7 +100,7 @@ class StoredRetries:
                 log.rests_from_ms = _rests_from_ms(records[-1], now_ms) if records else 0
             else:
                 await self._replay_more(log)
-        except (OttlaError, ValueError, OverflowError):
+        except OttlaError, ValueError, OverflowError:
             # The count is unknown until a later try. `ottla retries list` reads the log itself, and shows the error.
             log.rests_from_ms, log.next_offset = now_ms + REST_MS, log.partition.log.local_start_offset
             self._replay = None

@@ -147,9 +147,7 @@ class Broker:
         self._connect_events()
 
     @classmethod
-    async def open(
-        cls, config: NodeConfig, environment: BrokerEnvironment, advertised: dict[str, Endpoint]
-    ) -> "Broker":
+    async def open(cls, config: NodeConfig, environment: BrokerEnvironment, advertised: dict[str, Endpoint]) -> Broker:
         """Lock and load the data directory. Raises DataDirectoryError and the storage's errors for unreadable files."""
         return cls(config, environment, advertised, *await open_storage(config, environment))
 

@@ -73,7 +73,7 @@ class NodeAccess:
                 f"the audit log {path} cannot be written: {error.strerror}; set audit.log.location to another file"
             ) from None
 
-    def _verifier(self, settings: TokenSettings) -> "TokenVerifier":
+    def _verifier(self, settings: TokenSettings) -> TokenVerifier:
         from ottla.cluster.security.authentication.token_verifier import TokenVerifier
 
         if settings not in self._tokens:

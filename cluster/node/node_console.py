@@ -58,7 +58,7 @@ class NodeConsole:
 
             self._sessions = SharedSessions(broker.rpc, broker.metadata, broker.clock)
 
-    def observe_node(self, broker: Broker, kafka: "Sequence[ConnectedClients]", metrics: MetricFamilies) -> None:
+    def observe_node(self, broker: Broker, kafka: Sequence[ConnectedClients], metrics: MetricFamilies) -> None:
         """Create the sampler, if the console is enabled."""
         if self._config.console_enable:
             from ottla.cluster.node.node_sampling import observe_broker
@@ -75,7 +75,7 @@ class NodeConsole:
         """Return whether the console is enabled and has this path."""
         return self._config.console_enable and is_console_path(path, has_lab=self._config.lab_enable)
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+    async def answer(self, request: HttpRequest, sender: HttpPeer, /) -> HttpResponse | None:
         """Return the response, or None if it was streamed. Raises HttpPeerError, OSError."""
         if self._broker is not None and request.path.startswith(API) and request.path != OPENAPI:
             api = self._api or await self._load_api(self._broker)
@@ -92,14 +92,14 @@ class NodeConsole:
         async with self._loading:
             await asyncio.to_thread(import_module, module)
 
-    async def _load_pages(self) -> "ConsolePages":
+    async def _load_pages(self) -> ConsolePages:
         await self._import_in_thread("ottla.cluster.console.site.pages")
         from ottla.cluster.console.site.pages import ConsolePages
 
         self._pages = self._pages or ConsolePages()
         return self._pages
 
-    async def _load_api(self, broker: Broker) -> "ConsoleApi":
+    async def _load_api(self, broker: Broker) -> ConsoleApi:
         await self._import_in_thread("ottla.cluster.node.console_routes")
         from ottla.cluster.console.worker_process import ConsoleWorker
         from ottla.cluster.node.console_routes import ConsoleParts

@@ -98,7 +98,7 @@ class NodeSecurity:
         gate = ConnectionGate(endpoint.name, own.max_connection_creation_rate)
         return ListenerSecurity(protocol, tls, sasl_settings(endpoint.name, own, protocol), gate)
 
-    def _peers(self, config: NodeConfig) -> "PeerTls | None":
+    def _peers(self, config: NodeConfig) -> PeerTls | None:
         protocol = self._protocols[PEER]
         if protocol is SecurityProtocol.PLAINTEXT and not config.peer_tls_migration:
             return None

@@ -20,7 +20,7 @@ def read_pid_file(path: Path) -> tuple[int, int] | None:
     try:
         pid, stamp = path.read_text(encoding="ascii").split()
         return int(pid), int(stamp)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
 
 
@@ -37,6 +37,6 @@ def start_stamp(pid: int) -> int:
         else:
             # psutil hashes the id and the start time that the kernel has recorded.
             stamp = hash(process)
-    except (psutil.NoSuchProcess, psutil.AccessDenied):
+    except psutil.NoSuchProcess, psutil.AccessDenied:
         return -1
     return stamp

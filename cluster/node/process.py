@@ -43,7 +43,7 @@ def load_modules(*, to_fork: bool = False) -> None:
         gc.enable()
 
 
-def run_node(config: Path | None, assignments: Sequence[str], platform: "SupervisedPlatform | None" = None) -> NoReturn:
+def run_node(config: Path | None, assignments: Sequence[str], platform: SupervisedPlatform | None = None) -> NoReturn:
     """Run a node until it is stopped, then end this process.
 
     The `assignments`, each KEY=VALUE, override the file `config` and the environment. Chaos tests replace this host
@@ -56,10 +56,10 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
 
 
 def run_configured_node(
-    sources: "SettingsSources",
-    settings: "NodeConfig",
-    platform: "SupervisedPlatform | None" = None,
-    host: "HostMember | None" = None,
+    sources: SettingsSources,
+    settings: NodeConfig,
+    platform: SupervisedPlatform | None = None,
+    host: HostMember | None = None,
 ) -> NoReturn:
     """Like `run_node`, with settings that are already loaded. `host` is given if the node has a parent."""
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short

@@ -104,7 +104,7 @@ class ObjectStorageService:
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
     @cached_property
-    def runtime(self) -> "StorageRuntime":
+    def runtime(self) -> StorageRuntime:
         """Everything that talks to object stores."""
         from ottla.cluster.object_storage.runtime import StorageRuntime
 

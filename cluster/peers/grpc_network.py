@@ -125,7 +125,7 @@ class GrpcPeerNetwork:
         node_id: int,
         listen: str,
         cluster_id: ClusterIdSource,
-        tls: "PeerTls | None" = None,
+        tls: PeerTls | None = None,
         *,
         advertised: str = "",
         names: HostNames | None = None,
@@ -246,7 +246,7 @@ class GrpcPeerNetwork:
             await connection.channel.close(grace=0)
         self._channels.clear()
 
-    async def check_caller(self, context: "Context", method: str) -> Greeting:
+    async def check_caller(self, context: Context, method: str) -> Greeting:
         """Return the greeting of the calling node. Aborts the call if the caller is not a node of this cluster."""
         values = dict(context.invocation_metadata() or ())
         try:
@@ -259,14 +259,14 @@ class GrpcPeerNetwork:
                 cluster_id=str(values.get("ottla-cluster", "")),
                 address=str(values.get("ottla-address", "")),
             )
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "this is a peer listener; clients use another port")
         refusal = await self._check_certificate(context, greeting) or self.refusal(greeting, method)
         if refusal is not None:
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
         return greeting
 
-    async def _check_certificate(self, context: "Context", greeting: Greeting) -> str | None:
+    async def _check_certificate(self, context: Context, greeting: Greeting) -> str | None:
         """Return the reason to refuse a caller whose certificate is for another node, or None."""
         tls = self.listener_tls
         if tls is None:
@@ -287,7 +287,7 @@ class GrpcPeerNetwork:
         """Return the reason to refuse this caller, or None."""
         return check_greeting(greeting, self._node_id, self._cluster_id(), method)
 
-    def tls_for(self, peer: Peer) -> "PeerTls | None":
+    def tls_for(self, peer: Peer) -> PeerTls | None:
         """Return the TLS for connections to a peer; None for plain text."""
         return None if peer in self._plain else self._tls
 
@@ -346,7 +346,7 @@ class GrpcPeerNetwork:
         )
 
 
-async def _connected(peer: Peer, call: "grpc.aio.StreamStreamCall[bytes, bytes]") -> None:
+async def _connected(peer: Peer, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
     """Wait until the peer accepts the stream. Raises PeerGoneError, PeerRefusedError."""
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
@@ -362,7 +362,7 @@ async def _connected(peer: Peer, call: "grpc.aio.StreamStreamCall[bytes, bytes]"
 
 
 class _ClientStream:
-    def __init__(self, peer: Peer, call: "grpc.aio.StreamStreamCall[bytes, bytes]") -> None:
+    def __init__(self, peer: Peer, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
         self._peer = peer
         self._call = call
 
@@ -397,7 +397,7 @@ class _ClientStream:
 
 
 class _ServerStream:
-    def __init__(self, caller: Greeting, context: "grpc.aio.ServicerContext[bytes, bytes]") -> None:
+    def __init__(self, caller: Greeting, context: grpc.aio.ServicerContext[bytes, bytes]) -> None:
         self._peer = Peer(caller.source, caller.address)
         self._context = context
 
@@ -435,7 +435,7 @@ class _Handlers(grpc.GenericRpcHandler):
         self._network = network
         self._service = service
 
-    def service(self, details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
+    def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[bytes, bytes] | None:
         prefix, _, method = details.method.rpartition("/")
         if prefix != f"/{SERVICE}":
             return None

@@ -76,7 +76,7 @@ def _addresses_of(host: str) -> Addresses:
 class _Lookup(NamedTuple):
     """One question to the resolver."""
 
-    answer: "asyncio.Task[Addresses | OSError]"
+    answer: asyncio.Task[Addresses | OSError]
     began_s: float
 
     async def wait(self, age_s: float) -> None:

@@ -152,7 +152,7 @@ class Greeting(msgspec.Struct, frozen=True):
     """The caller's `PROTOCOLS`."""
 
     @classmethod
-    def of(cls, source: int, target: int, cluster_id: str, address: str = "") -> "Greeting":
+    def of(cls, source: int, target: int, cluster_id: str, address: str = "") -> Greeting:
         """Return the greeting that this release sends."""
         return cls(source, target, cluster_id, address, PROTOCOLS)
 

@@ -76,7 +76,7 @@ class NodeNetwork:
         node_id: int,
         listen: str,
         cluster_id: ClusterIdSource,
-        tls: "PeerTls | None" = None,
+        tls: PeerTls | None = None,
         *,
         advertised: str = "",
         control_port: int = 0,

@@ -17,7 +17,7 @@ silent, control requests are relayed, too, through several nodes if necessary (`
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Annotated, Any, Generic, Protocol, TypeVar
+from typing import Annotated, Any, Protocol
 
 import msgspec
 
@@ -31,13 +31,8 @@ from ottla.kraft.metadata.errors import InvalidRequestError, MetadataError, Refu
 ATTEMPT_S = 2.0
 """The usual timeout of one attempt: after it, another node may be the target."""
 
-RequestT = TypeVar("RequestT")
-RequestT_contra = TypeVar("RequestT_contra", contravariant=True)
-ReplyT = TypeVar("ReplyT")
-ReplyT_co = TypeVar("ReplyT_co", covariant=True)
 
-
-class RpcMethod(Generic[RequestT, ReplyT]):
+class RpcMethod[RequestT, ReplyT]:
     """Declares one kind of request."""
 
     def __init__(self, name: str, request: Any, reply: type[ReplyT], traffic: TrafficClass) -> None:
@@ -48,25 +43,25 @@ class RpcMethod(Generic[RequestT, ReplyT]):
         self.replies: msgspec.msgpack.Decoder[ReplyT] = msgspec.msgpack.Decoder(reply)
 
 
-class RpcHandler(Protocol[RequestT_contra, ReplyT_co]):
+class RpcHandler[RequestT, ReplyT](Protocol):
     """Handles one kind of request, from other nodes and from this one."""
 
-    async def handle_rpc(self, request: RequestT_contra, /) -> ReplyT_co:
+    async def handle_rpc(self, request: RequestT, /) -> ReplyT:
         """Return the reply. Raises OttlaError to refuse."""
         ...
 
 
-class RpcTarget(Protocol[RequestT_contra]):
+class RpcTarget[RequestT](Protocol):
     """Finds the node for a request, such as the leader of a partition. It may be another one at each attempt."""
 
-    async def find(self, request: RequestT_contra, /) -> int:
+    async def find(self, request: RequestT, /) -> int:
         """Return the id of the node, or -1 if there is none. Raises OttlaError; a retriable one causes a retry.
 
         This may take longer than an attempt, for example to create the topic in which groups are stored.
         """
         ...
 
-    def describe(self, request: RequestT_contra, /) -> str:
+    def describe(self, request: RequestT, /) -> str:
         """Name the target in a message."""
         ...
 
@@ -81,7 +76,7 @@ class _RpcReply(msgspec.Struct, frozen=True, array_like=True):
 _rpc_replies = msgspec.msgpack.Decoder(_RpcReply)
 
 
-def _decode_reply(method: RpcMethod[Any, ReplyT], node_id: int, data: bytes) -> ReplyT:
+def _decode_reply[ReplyT](method: RpcMethod[Any, ReplyT], node_id: int, data: bytes) -> ReplyT:
     """Return a node's reply. Raises its refusal, and PeerGoneError for invalid data."""
     try:
         envelope = _rpc_replies.decode(data)
@@ -126,12 +121,12 @@ class PeerRpc:
         """Returns the nodes that relay a class of requests to a node."""
         self.register(RELAY, self)
 
-    def register(
+    def register[RequestT, ReplyT](
         self,
         method: RpcMethod[RequestT, ReplyT],
         handler: RpcHandler[RequestT, ReplyT],
         target: RpcTarget[RequestT] | None = None,
-    ) -> "RpcEndpoint[RequestT, ReplyT]":
+    ) -> RpcEndpoint[RequestT, ReplyT]:
         """Register the handler for a kind of request, and return the endpoint that sends such requests.
 
         Without a `target`, they can only be sent to given nodes.
@@ -161,7 +156,7 @@ class PeerRpc:
             raise PeerGoneError(str(error)) from error
 
 
-class RpcEndpoint(Generic[RequestT, ReplyT]):
+class RpcEndpoint[RequestT, ReplyT]:
     """Sends requests of one kind to any node, and serves those of other nodes."""
 
     def __init__(

@@ -84,7 +84,7 @@ class TcpStream:
         if self._writer.is_closing():
             raise PeerGoneError(f"the connection to {self._peer} has ended")
         # Two writes would be two system calls, and the peer would wake up twice.
-        # `writelines` of CPython 3.12 and later tries forever to send an empty frame, and may not report a full buffer.
+        # asyncio's `writelines` tries forever to send an empty frame.
         self._writer.write(_LENGTH.pack(len(frame)) + frame)
         try:
             await self._writer.drain()
@@ -110,7 +110,7 @@ class TcpStreams:
     """Serves streams on a separate port, and opens streams to other nodes."""
 
     def __init__(
-        self, node_id: int, cluster_id: ClusterIdSource, tls: "PeerTls | None", names: HostNames, advertised: str = ""
+        self, node_id: int, cluster_id: ClusterIdSource, tls: PeerTls | None, names: HostNames, advertised: str = ""
     ) -> None:
         """`tls` applies to the streams that this node serves. Other nodes reach it at `advertised`."""
         self._advertised = advertised
@@ -156,7 +156,7 @@ class TcpStreams:
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 opening = _openings.decode(await unidentified.receive(GREETING_BYTES_MAX))
-        except (TimeoutError, msgspec.MsgspecError):
+        except TimeoutError, msgspec.MsgspecError:
             # A port scanner, or a client with the wrong port.
             return
         refusal = None
@@ -170,7 +170,7 @@ class TcpStreams:
             await service.stream(opening.method, stream)
 
     @asynccontextmanager
-    async def open(self, peer: Peer, port: int, method: str, tls: "PeerTls | None" = None) -> AsyncIterator[TcpStream]:
+    async def open(self, peer: Peer, port: int, method: str, tls: PeerTls | None = None) -> AsyncIterator[TcpStream]:
         """Open a stream to the port of a peer's TCP streams. Raises PeerGoneError, PeerRefusedError, and OSError
         (including TimeoutError) if nothing answers there.
         """
@@ -196,7 +196,7 @@ class TcpStreams:
                 writer.close()
 
     async def _connected(
-        self, peer: Peer, addresses: Addresses, port: int, tls: "PeerTls | None"
+        self, peer: Peer, addresses: Addresses, port: int, tls: PeerTls | None
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         with closing(await connect(addresses, port)) as opened:
             reader, writer = await asyncio.open_connection(

@@ -24,7 +24,7 @@ class BatchCrc(NamedTuple):
     is_compacted: bool
     """Compaction has changed the batch, so another replica may rightly have a different one."""
 
-    def contradicts(self, other: "BatchCrc") -> bool:
+    def contradicts(self, other: BatchCrc) -> bool:
         """Return whether one of two batches with the same offset and leader epoch must be wrong."""
         return self.crc != other.crc and not self.is_compacted and not other.is_compacted
 

@@ -191,7 +191,7 @@ class ReplicaCopies:
                     return ReplicaCopy(_state_of(opened), request.offset)
         except DiskFullError:
             raise
-        except (LogDamagedError, LogOfflineError, UnreadableFileError):
+        except LogDamagedError, LogOfflineError, UnreadableFileError:
             return ReplicaCopy(_NO_OLD_LOG, request.end_offset, is_damaged=True)
         state = replace(copy.state, is_old_log=True)
         unconfirmed = copy.unconfirmed or (
@@ -292,7 +292,7 @@ class CopySearch:
         """The old logs that the search has met."""
         return [source for source in self._sources if source.is_old_log]
 
-    async def copies(self, offsets: range) -> AsyncGenerator[CopiedBatches | range, None]:
+    async def copies(self, offsets: range) -> AsyncGenerator[CopiedBatches | range]:
         """Yield in order the batches for these offsets, and the offsets for which no log has a usable copy.
 
         Raises CopyAwaitedError if a log may still send or confirm a copy. A repair would remove the damaged log's own
@@ -304,7 +304,7 @@ class CopySearch:
                     raise CopyAwaitedError(f"another replica may still have offset {copy.start}: wait for the repair")
                 yield copy
 
-    async def _search(self, offsets: range) -> AsyncGenerator[CopiedBatches | range, None]:
+    async def _search(self, offsets: range) -> AsyncGenerator[CopiedBatches | range]:
         while offsets:
             next_offset, copy = await self._next_copy(offsets)
             if copy is None:

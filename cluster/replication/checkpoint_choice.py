@@ -6,9 +6,6 @@ The limit holds for the whole node, so the time of a start does not grow with th
 
 import heapq
 from collections.abc import Mapping
-from typing import TypeVar
-
-T = TypeVar("T")
 
 RECOVERY_COST_MAX = 60_000
 """That is about a second of work, or 240 MB of large batches."""
@@ -16,7 +13,7 @@ CHECKPOINTS_PER_ROUND_MAX = 30
 """Each needs two or three syncs. With thousands of busy logs, a longer start is better than slower writes."""
 
 
-def logs_to_checkpoint(recovery_costs: Mapping[T, int], limit: int) -> list[T]:
+def logs_to_checkpoint[T](recovery_costs: Mapping[T, int], limit: int) -> list[T]:
     """Return the fewest logs whose checkpoints bring the sum of the recovery costs down to `limit`."""
     excess, chosen = sum(recovery_costs.values()) - limit, list[T]()
     for log in heapq.nlargest(CHECKPOINTS_PER_ROUND_MAX, recovery_costs, key=recovery_costs.__getitem__):

@@ -23,7 +23,7 @@ class CommitWaiters:
         """Return whether a request still waits."""
         return any(not done.done() for _, done in self._waiters)
 
-    def add_waiter(self, end_offset: int) -> "asyncio.Future[None]":
+    def add_waiter(self, end_offset: int) -> asyncio.Future[None]:
         """Return a future that completes when the ISR reaches `end_offset`."""
         done = asyncio.get_running_loop().create_future()
         # A duplicate of an earlier batch waits for an earlier offset.

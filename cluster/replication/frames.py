@@ -123,7 +123,7 @@ class LeaderFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class _LeaderFrameIn(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Decodes a `LeaderFrame` with batches as views into the frame, not copies."""
 
-    partitions: list["PartitionDataIn"]
+    partitions: list[PartitionDataIn]
 
 
 class PartitionDataIn(msgspec.Struct, frozen=True, array_like=True, gc=False):

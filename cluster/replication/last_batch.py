@@ -24,7 +24,7 @@ def crc_before(log: PartitionLog, end_offset: int, *, reads: DiskReads) -> int |
         return None
     try:
         batch = log.read(end_offset - 1, 1, end_offset=log.log_end_offset, reads=reads)
-    except (LogDamagedError, LogOfflineError):
+    except LogDamagedError, LogOfflineError:
         # The log has noted the error, and is repaired or taken offline.
         return None
     header = parse_header(batch)

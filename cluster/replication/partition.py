@@ -228,7 +228,7 @@ class Partition:
         """Records below it are on every in-sync replica and may be read. Log start <= high watermark <= log end."""
         return self.role.high_watermark
 
-    def committed(self, appended: AppendInfo) -> "asyncio.Future[None] | None":
+    def committed(self, appended: AppendInfo) -> asyncio.Future[None] | None:
         """Return a future that completes once the append is committed in its leader epoch, None if it already is.
 
         The future fails with NotLeaderOrFollowerError when the epoch ends first: then the records may or may not
@@ -431,7 +431,7 @@ class Partition:
         if self.log.state.advance_local_start(offset):
             self.on_commit.run()
 
-    def replicate_deletion(self, offset: int) -> "asyncio.Future[None]":
+    def replicate_deletion(self, offset: int) -> asyncio.Future[None]:
         """Return a future that completes once the ISR has stored that the leader's log starts at `offset` or later.
 
         It fails with NotLeaderOrFollowerError when the leader epoch ends first.

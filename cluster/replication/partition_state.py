@@ -169,7 +169,7 @@ class LeaderState(msgspec.Struct):
         high_watermark: int,
         min_insync_replicas: int,
         now_ms: int,
-    ) -> "LeaderState":
+    ) -> LeaderState:
         """Start a new epoch: follower positions are unknown, and each has the full lag time to report."""
         state = cls(
             node_id=node_id,

@@ -6,7 +6,7 @@ a replica from the ISR, and the last records before it joins are not throttled.
 
 import asyncio
 from collections.abc import Callable, Hashable, Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 from uuid import UUID
 
 from ottla.cluster.replication.frames import GRANT_BYTES
@@ -18,8 +18,6 @@ BURST_S = 1.0
 """The burst, as a duration: this many seconds' worth of bytes may be sent at once."""
 MIN_WAIT_S = 0.02
 """The shortest wait, so that an exhausted quota is not polled every few bytes."""
-
-Key = TypeVar("Key", bound=Hashable)
 
 
 class Throttle(NamedTuple):
@@ -80,7 +78,7 @@ class ReplicationQuota:
         return max(MIN_WAIT_S, (1 - self.left) / rate) if rate else None
 
 
-class QuotaQueue(Generic[Key]):
+class QuotaQueue[Key: Hashable]:
     """A FIFO queue of keys that wait for a quota on one stream. `serve` is called with the next key."""
 
     def __init__(self, quota: ReplicationQuota, serve: Callable[[Key], None]) -> None:

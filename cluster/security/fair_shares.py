@@ -1,11 +1,7 @@
 """Chooses what to evict and what to serve next, so that one client cannot keep the others out. Pure."""
 
-from typing import Generic, TypeVar
 
-T = TypeVar("T")
-
-
-class FairShares(Generic[T]):
+class FairShares[T]:
     """Tracks items, such as connections, by their owner, such as an address. A share is the sum of their sizes."""
 
     def __init__(self) -> None:

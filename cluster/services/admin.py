@@ -123,7 +123,7 @@ class AdminService(MetadataView):
     async def _call_controller(self, caller: Caller, request: ControllerRequest, timeout_s: float) -> Reply:
         try:
             reply = await self._controller.call(request, timeout_s)
-        except (ControllerUnavailableError, asyncio.CancelledError):
+        except ControllerUnavailableError, asyncio.CancelledError:
             # Otherwise a client could hide a change by cancelling its call.
             self.on_change.run(caller, request, None)
             raise

@@ -264,7 +264,7 @@ class FetchService:
                 self.answered(request, result, len(result.batches))
         return progress.results
 
-    async def _wait_for_downloads(self, progress: "_PartialFetch", requests: Sequence[FetchPosition]) -> None:
+    async def _wait_for_downloads(self, progress: _PartialFetch, requests: Sequence[FetchPosition]) -> None:
         """Report pending downloads as errors only if there is nothing else: clients pause after an error."""
         if not progress.is_over(1):
             await self._wait(progress, requests, DOWNLOAD_WAIT_S, 1)
@@ -274,7 +274,7 @@ class FetchService:
                 progress.results[index] = result._replace(error=None if has_records else result.pending, pending=None)
 
     async def _wait(
-        self, progress: "_PartialFetch", requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
+        self, progress: _PartialFetch, requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
     ) -> None:
         changed = ChangedPartitions(max_wait_s)
         watching: list[tuple[Partition, Callable[[], None]]] = []
@@ -305,7 +305,7 @@ class FetchService:
     async def _watch(
         self,
         requests: Sequence[FetchPosition],
-        progress: "_PartialFetch",
+        progress: _PartialFetch,
         changed: ChangedPartitions,
         watching: list[tuple[Partition, Callable[[], None]]],
     ) -> None:

@@ -39,7 +39,7 @@ class GroupAudit:
         resource = f"group:{group_id}"
         try:
             yield
-        except (asyncio.CancelledError, CoordinatorNotAvailableError, NotCoordinatorError):
+        except asyncio.CancelledError, CoordinatorNotAvailableError, NotCoordinatorError:
             self.on_audit_event.run(AuditEvent.of_caller(kind, caller, resource=resource, detail=UNCONFIRMED + detail))
             raise
         self.on_audit_event.run(AuditEvent.of_caller(kind, caller, resource=resource, detail=detail))

@@ -76,7 +76,7 @@ class Produced(msgspec.Struct):
     base_offset: int = -1
     append_time_ms: int = -1
     log_start_offset: int = -1
-    done: "asyncio.Future[None] | None" = None
+    done: asyncio.Future[None] | None = None
     """Completes when the records are committed; None if there is nothing to wait for."""
     duplicate: bool = False
     """Whether the batches had been appended before."""
@@ -425,7 +425,7 @@ def call_when_replicated(
                 _set_outcome(result, timeout_s, traffic)
         finished()
 
-    def note_done(done: "asyncio.Future[None]") -> None:
+    def note_done(done: asyncio.Future[None]) -> None:
         if done in waiting:
             del waiting[done]
             if not waiting:

@@ -518,7 +518,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             key: without_url_secrets(as_text(value)) for key, value in values.items() if not isinstance(value, Secret)
         }
 
-    def for_listener(self, name: str, without: tuple[str, ...] = ()) -> "NodeConfig":
+    def for_listener(self, name: str, without: tuple[str, ...] = ()) -> NodeConfig:
         """Return a listener's settings: these, except keys with a prefix in `without`, and with its overrides."""
         overrides = self.listener_overrides.get(name.lower(), {})
         replaced = replaced_by(overrides)

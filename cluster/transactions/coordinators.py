@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Protocol, TypeVar
+from typing import Protocol
 from weakref import WeakValueDictionary
 
 from ottla.cluster.coordination.errors import (
@@ -31,7 +31,6 @@ from ottla.storage.producers.errors import ConcurrentTransactionsError
 
 log = get_logger("transactions")
 
-AnswerT = TypeVar("AnswerT")
 TransactionShard = CoordinatorShard[TransactionCoordinator]
 
 WAIT_S = 0.5
@@ -99,7 +98,7 @@ class TransactionCoordinators:
                 expired = await shard.call_within(request, COMMIT_TIMEOUT_S)
                 await asyncio.sleep(0)
 
-    async def call(
+    async def call[AnswerT](
         self, request: CoordinatorRequest[TransactionCoordinator, AnswerT], *, waits: bool = True
     ) -> AnswerT:
         """Return the answer of the id's coordinator on this broker. Raises CoordinatorError and the request's errors.

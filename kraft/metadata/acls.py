@@ -5,7 +5,7 @@ The numbers are those of Kafka's protocol.
 
 from collections.abc import Iterator, Mapping
 from enum import IntEnum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.kraft.metadata.errors import InvalidRequestError
 
@@ -166,8 +166,6 @@ class AclFields(NamedTuple):
         return pattern.applies_to(self.name) if self.pattern_type == MATCH else pattern.name == self.name
 
 
-EnumT = TypeVar("EnumT", bound=IntEnum)
-
 _ENUM_LABELS: Mapping[type, str] = {
     ResourceKind: "resource type",
     PatternType: "pattern type",
@@ -176,7 +174,7 @@ _ENUM_LABELS: Mapping[type, str] = {
 }
 
 
-def _enum_member(kind: type[EnumT], number: int) -> EnumT:
+def _enum_member[EnumT: IntEnum](kind: type[EnumT], number: int) -> EnumT:
     try:
         return kind(number)
     except ValueError:

@@ -99,7 +99,7 @@ class Health(Struct, frozen=True, kw_only=True, omit_defaults=True):
     compares_syncs: bool = False
     """Whether all brokers must measure `sync_ms`, because one of them may have a slow disk."""
 
-    def present(self) -> "Health":
+    def present(self) -> Health:
         """Return the same without the degradations that only wait for their end."""
         degradations = tuple(fault for fault in self.degradations if fault not in self.waiting)
         return Health(degradations=degradations, stopping=self.stopping)

@@ -5,7 +5,7 @@ returns that image.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 from uuid import UUID
 
 import msgspec
@@ -16,10 +16,6 @@ from ottla.kraft.metadata.image import TERMS_KEPT, BrokerRegistration, MetadataI
 from ottla.kraft.metadata.records import ConfigResource, QuotaEntity, Record
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism, SecretBytes
-
-T = TypeVar("T")
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class TopicDelta:
@@ -361,7 +357,7 @@ class MetadataDelta:
     def _restore_state(self, record: r.RestoreState) -> None:
         self._restore = record
 
-    _REPLAY: ClassVar[Mapping[type, Callable[["MetadataDelta", Any], None]]] = {
+    _REPLAY: ClassVar[Mapping[type, Callable[[MetadataDelta, Any], None]]] = {
         r.FeatureLevel: _feature_level,
         r.ClusterId: _cluster_id,
         r.RegisterBroker: _register_broker,
@@ -388,7 +384,7 @@ class MetadataDelta:
     }
 
 
-def _own_copy(base: Mapping[T, Mapping[K, V]], changed: dict[T, dict[K, V]], owner: T) -> dict[K, V]:
+def _own_copy[T, K, V](base: Mapping[T, Mapping[K, V]], changed: dict[T, dict[K, V]], owner: T) -> dict[K, V]:
     """Return the values of an owner for changing them; the first call copies those of the base image."""
     values = changed.get(owner)
     if values is None:
@@ -396,7 +392,9 @@ def _own_copy(base: Mapping[T, Mapping[K, V]], changed: dict[T, dict[K, V]], own
     return values
 
 
-def _with_changes(base: Mapping[T, Mapping[K, V]], changed: Mapping[T, Mapping[K, V]]) -> Mapping[T, Mapping[K, V]]:
+def _with_changes[T, K, V](
+    base: Mapping[T, Mapping[K, V]], changed: Mapping[T, Mapping[K, V]]
+) -> Mapping[T, Mapping[K, V]]:
     """Return the values of all owners that still have any; the same object if nothing has changed."""
     if not changed:
         return base

@@ -21,7 +21,7 @@ class Refusal(Struct, frozen=True):
     metadata: tuple[tuple[str, str], ...] = ()
 
     @classmethod
-    def of(cls, error: OttlaError) -> "Refusal":
+    def of(cls, error: OttlaError) -> Refusal:
         """Convert an exception."""
         return cls(int(error.code), str(error), error.retriable, error.metadata)
 

@@ -7,7 +7,7 @@ be modified.
 
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from msgspec import Struct
@@ -296,7 +296,8 @@ def changed_configs(old: Configs, new: Configs) -> Mapping[ResourceType, Abstrac
 
 def _broker_records(image: MetadataImage) -> Iterator[Record]:
     for broker in image.brokers.values():
-        yield RegisterBroker(**asdict(broker) | {"listeners": dict(broker.listeners)})
+        fields: dict[str, Any] = asdict(broker) | {"listeners": dict(broker.listeners)}
+        yield RegisterBroker(**fields)
 
 
 def _topic_records(image: MetadataImage) -> Iterator[Record]:

@@ -51,7 +51,7 @@ class ObjectChain(Struct, frozen=True, array_like=True):
     created_ms: int = 0
 
     @classmethod
-    def without_records(cls, offsets: range) -> "ObjectChain":
+    def without_records(cls, offsets: range) -> ObjectChain:
         """Return the chain that stands for an accepted loss."""
         entry = entry_without_object(offsets)
         return cls("", "", offsets.start, offsets.stop, entry, entry)
@@ -204,12 +204,12 @@ class RemoteLog(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the chain that ends at an offset."""
         return next((chain for chain in self.chains if chain.end_offset == offset), None)
 
-    def before(self, offset: int) -> "RemoteLog":
+    def before(self, offset: int) -> RemoteLog:
         """Return the log without the offsets from this one on."""
         chains = (_part(chain, chain.start_offset, offset) for chain in self.chains)
         return replace(self, chains=tuple(chain for chain in chains if chain.offsets))
 
-    def with_chain(self, new: ObjectChain) -> "RemoteLog":
+    def with_chain(self, new: ObjectChain) -> RemoteLog:
         """Return the log in which a chain has taken over its offsets."""
         assert not self.chains or new.start_offset <= self.end_offset, "chains are adjacent (KAFKA-16511)"
         before = [_part(chain, chain.start_offset, new.start_offset) for chain in self.chains]

@@ -281,7 +281,7 @@ class ReplicaLog(Struct, frozen=True, omit_defaults=True):
     clean_stop_epoch: int = -1
     """The broker epoch of the node's previous process, if that stopped cleanly and the log still ended where it did."""
 
-    def contains(self, other: "ReplicaLog") -> bool:
+    def contains(self, other: ReplicaLog) -> bool:
         """Return whether this log is known to have every record of another one that was not deleted.
 
         Two logs that have the same offset from the same leader epoch are equal up to it (Raft paper, section 5.3).

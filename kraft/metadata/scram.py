@@ -43,7 +43,7 @@ class ScramCredential(Struct, frozen=True, kw_only=True):
     @classmethod
     def of_salted_password(
         cls, mechanism: ScramMechanism, salted_password: bytes, salt: bytes, iterations: int
-    ) -> "ScramCredential":
+    ) -> ScramCredential:
         """Derive the keys from a salted password, which is as good as the password for a login."""
         name = mechanism.hash_name
         return cls(
@@ -56,7 +56,7 @@ class ScramCredential(Struct, frozen=True, kw_only=True):
     @classmethod
     def of_password(
         cls, mechanism: ScramMechanism, password: str, salt: bytes, iterations: int = ITERATIONS_MIN
-    ) -> "ScramCredential":
+    ) -> ScramCredential:
         """Derive the keys from a password, which takes milliseconds. As in Kafka, SASLprep is not applied."""
         salted = hashlib.pbkdf2_hmac(mechanism.hash_name, password.encode(), salt, iterations)
         return cls.of_salted_password(mechanism, salted, salt, iterations)

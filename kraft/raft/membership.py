@@ -50,12 +50,12 @@ class Membership(Struct, frozen=True, array_like=True):
         return msgspec.msgpack.encode(self)
 
     @staticmethod
-    def decode(data: bytes) -> "Membership":
+    def decode(data: bytes) -> Membership:
         """Decode the data of a MEMBERSHIP entry. Raises msgspec.DecodeError."""
         return msgspec.msgpack.decode(data, type=Membership)
 
     @staticmethod
-    def of(*members: Member, kept_out: Iterable[int] = ()) -> "Membership":
+    def of(*members: Member, kept_out: Iterable[int] = ()) -> Membership:
         """Return a membership in the order of ids. Raises MembershipChangeError for a duplicate id or when there is no
         voter.
         """

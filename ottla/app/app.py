@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, Self
 
 from ottla.app.call_limits import check_concurrency
 from ottla.app.handlers import call_scopes
@@ -40,17 +40,15 @@ if TYPE_CHECKING:
     # SQLAlchemy is optional.
     from ottla.database import Database
 
-T = TypeVar("T")
-
 
 class AppHost(Protocol):
     """Runs apps on a test's in-memory cluster. Any event loop may call it."""
 
-    async def enter(self, app: "App") -> None:
+    async def enter(self, app: App) -> None:
         """Start an app, unless it is running there."""
         ...
 
-    async def exit(self, app: "App") -> None:
+    async def exit(self, app: App) -> None:
         """Stop an app that `enter` has started."""
         ...
 
@@ -100,7 +98,7 @@ class App(Router):
         drain_timeout: Duration = "5m",
         middleware: Sequence[Middleware] = (),
         lifespan: Lifespan | None = None,
-        dead_letters: "Database | None" = None,
+        dead_letters: "Database | None" = None,  # noqa: UP037 - `inspect.signature` must work without SQLAlchemy
         schemas: Schemas | None = None,
         encoders: Mapping[str, Encoder] | None = None,
         max_buffer_bytes: int = 64 << 20,
@@ -212,7 +210,7 @@ class App(Router):
         decoder, timeout_s = Decoder(reply_type, self._schemas), seconds(timeout, "request(timeout)")
         return await self._in_own_loop(self._running().requests.call(topic, value, key, decoder, timeout_s))
 
-    async def _in_own_loop(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _in_own_loop[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Await work in the app's event loop. In a test, a web application has another one."""
         loop = self._running().loop
         if loop is asyncio.get_running_loop():

@@ -34,7 +34,7 @@ class CallLimits(NamedTuple):
     priority: int = 0
 
     @classmethod
-    def of(cls, rate_limit: str | None, max_concurrency: int | None, priority: int) -> "CallLimits":
+    def of(cls, rate_limit: str | None, max_concurrency: int | None, priority: int) -> CallLimits:
         """Convert the options of `listen`. Raises AppError."""
         rate = _RATE.fullmatch(rate_limit) if isinstance(rate_limit, str) else None
         solution = 'calls per second, minute or hour: "10/s", "100/m" or "5/h"'

@@ -40,7 +40,7 @@ class ReplyAddress(NamedTuple):
     """The headers to send back."""
 
     @classmethod
-    def of(cls, message: Message, allowed: re.Pattern[str]) -> "ReplyAddress | None":
+    def of(cls, message: Message, allowed: re.Pattern[str]) -> ReplyAddress | None:
         """Return the address of a request; None for another record. Raises DeadLetter if it is not allowed."""
         name = message.header(REPLY_TOPIC)
         if name is None:

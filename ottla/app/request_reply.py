@@ -79,7 +79,7 @@ class RequestReply:
         self._reading = asyncio.get_running_loop().create_task(work)
         self._reading.add_done_callback(self._fail_open_requests)
 
-    def _fail_open_requests(self, reading: "asyncio.Task[None]") -> None:
+    def _fail_open_requests(self, reading: asyncio.Task[None]) -> None:
         """Raise the reader's error in the requests that wait. The next request starts a new reader."""
         error = None if reading.cancelled() else reading.exception()
         if error is None:

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.app.call_limits import CallLimits
 from ottla.app.handlers.ack import Ack
@@ -22,7 +22,6 @@ from ottla.payloads.schemas import Schemas
 from ottla.retries.core.policy import Retry
 from ottla.retries.core.retry_topics import RetryTopics
 
-F = TypeVar("F", bound=Callable[..., Any])
 Definition = Callable[[str, Schemas | None], list[HandlerSubscription]]
 """Returns the subscriptions of a function, given the group and the schema registry of its app. Raises AppError."""
 
@@ -44,7 +43,7 @@ class Router:
         self.definitions: list[Definition] = []
         self.parent: Router | None = None
 
-    def include(self, router: "Router") -> None:
+    def include(self, router: Router) -> None:
         """Add the handlers of a router, also those that it gets later.
 
         Args:
@@ -61,7 +60,7 @@ class Router:
             self.add_definition(definition)
 
     @property
-    def root(self) -> "Router":
+    def root(self) -> Router:
         """The app, or the router that is not included in another one."""
         return self if self.parent is None else self.parent.root
 
@@ -73,7 +72,7 @@ class Router:
         if self.parent is not None:
             self.parent.add_definition(definition)
 
-    def listen(
+    def listen[F: Callable[..., Any]](
         self,
         *topics: str | re.Pattern[str],
         retry: Retry | RetryTopics | None = None,
@@ -144,14 +143,16 @@ class Router:
 
         return self._decorator(define)
 
-    def _decorator(self, define: Callable[[F, str, Schemas | None], list[HandlerSubscription]]) -> Callable[[F], F]:
+    def _decorator[F: Callable[..., Any]](
+        self, define: Callable[[F, str, Schemas | None], list[HandlerSubscription]]
+    ) -> Callable[[F], F]:
         def add(function: F) -> F:
             self.add_definition(partial(define, function))
             return function
 
         return add
 
-    def every(
+    def every[F: Callable[..., Any]](
         self, interval: Duration, *, name: str = "", retry: Retry | None = None, timeout: Duration | None = None
     ) -> Callable[[F], F]:
         """Run a function regularly: `@app.every("5m")`. It runs once for the whole group, however many workers there
@@ -171,7 +172,7 @@ class Router:
         """
         return self._schedule(Interval.of(interval), name, retry, timeout)
 
-    def cron(
+    def cron[F: Callable[..., Any]](
         self,
         expression: str,
         timezone: str = "UTC",
@@ -195,7 +196,7 @@ class Router:
         """
         return self._schedule(Cron.of(expression, timezone), name, retry, timeout)
 
-    def _schedule(
+    def _schedule[F: Callable[..., Any]](
         self, times: Interval | Cron, name: str, retry: Retry | None, timeout: Duration | None
     ) -> Callable[[F], F]:
         check_type("retry", retry, Retry | None, "a Retry, such as Retry(attempts=5)")

@@ -42,7 +42,7 @@ class _SentOffset:
 class SdkLogReader:
     """Follows one partition."""
 
-    def __init__(self, logs: "SdkLogs", topic_partition: TopicPartition, start: Start) -> None:
+    def __init__(self, logs: SdkLogs, topic_partition: TopicPartition, start: Start) -> None:
         self._logs = logs
         self.topic_partition = topic_partition
         self.next: Start = start

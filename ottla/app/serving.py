@@ -139,7 +139,7 @@ class AppRunner:
         for worker in self.workers:
             await worker.begun.wait()
 
-    def _log_failure(self, work: "asyncio.Task[None]") -> None:
+    def _log_failure(self, work: asyncio.Task[None]) -> None:
         """Log the error at once, because an app that runs next to other code may check its state much later."""
         error = None if work.cancelled() else work.exception()
         if error is not None:
@@ -157,7 +157,7 @@ class AppRunner:
             raise _cause(errors) from None
 
     @property
-    def _task(self) -> "asyncio.Task[None]":
+    def _task(self) -> asyncio.Task[None]:
         assert self._work is not None, "it was started"
         return self._work
 

@@ -72,7 +72,7 @@ def parse_certificates(text: PemText) -> list[x509.Certificate]:
     try:
         certificates = [x509.load_pem_x509_certificate(block) for block in blocks]
         certificates[0].public_key()
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         raise CertificateError(f"{text.origin} has a damaged certificate") from None
     return certificates
 
@@ -92,7 +92,7 @@ def parse_key(text: PemText, password: Secret) -> PrivateKey:
         key = serialization.load_pem_private_key(
             blocks[0], password.reveal().encode() if encrypted else None, unsafe_skip_rsa_key_validation=True
         )
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         reason = f"{KEY_PASSWORD} is wrong, or the key is damaged" if encrypted else "it is damaged"
         raise CertificateError(f"the key in {text.origin} cannot be read: {reason}") from None
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= RSA_BITS_MIN:
@@ -124,7 +124,7 @@ def alternative_names(certificate: x509.Certificate) -> list[str]:
     """Return the host names and IP addresses in the certificate's subject alternative names."""
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError:
         return []
     return [*names.get_values_for_type(x509.DNSName), *map(str, names.get_values_for_type(x509.IPAddress))]
 

@@ -7,7 +7,7 @@ is Jepsen's: "ok", "fail" (it certainly had no effect), or "info" (it may take e
 import math
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from typing import Annotated, Literal, NamedTuple, TypeVar, cast
+from typing import Annotated, Literal, NamedTuple, cast
 
 import msgspec
 
@@ -407,8 +407,6 @@ class RunAborted(HistoryEvent, frozen=True, tag="aborted"):
     reason: str
 
 
-E = TypeVar("E", bound=HistoryEvent)
-
 _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     RunStarted | ClientStarted | SendOp | PollOp | AssignOp | CommitOp | RegisterOp | FinalRead | FaultInjected
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
@@ -438,7 +436,7 @@ class History:
         """When the first fault began. A test that plans no faults has no warm-up."""
         self._clients = {client.client: client for client in self.of_type(ClientStarted)}
 
-    def of_type(self, kind: type[E]) -> Sequence[E]:
+    def of_type[E: HistoryEvent](self, kind: type[E]) -> Sequence[E]:
         """Return all events of one type."""
         return cast("Sequence[E]", self._by_type.get(kind, ()))
 

@@ -90,7 +90,7 @@ class Workload(_Section, frozen=True):
     padding_bytes: Annotated[int, Meta(ge=0, le=100_000)] = 0
     """Each record has a header of this many random bytes, except those of `publish`."""
 
-    def for_seed(self, seed: int) -> "Workload":
+    def for_seed(self, seed: int) -> Workload:
         """Return the clients of a seed. With `swarm`, these are one producer and one other choice from the lists.
 
         Clients that are always present can hide each other's bugs (Groce et al., Swarm Testing, 2012).
@@ -476,7 +476,7 @@ class ChaosScenario(_Section, frozen=True):
     chosen_features: tuple[str, ...] = ()
     """The names of the features that a seed has added, for reports."""
 
-    def with_features_of(self, seed: int) -> "ChaosScenario":
+    def with_features_of(self, seed: int) -> ChaosScenario:
         """Return the scenario of one seed. Raises msgspec.ValidationError if its features make it invalid."""
         names: list[str] = []
         for feature in self.features:
@@ -486,7 +486,7 @@ class ChaosScenario(_Section, frozen=True):
                 names.append(feature.name)
         return self.with_features(*names)
 
-    def with_features(self, *names: str) -> "ChaosScenario":
+    def with_features(self, *names: str) -> ChaosScenario:
         """Return the scenario with these features and no others. Raises msgspec.ValidationError."""
         if not self.features:
             return self

@@ -122,7 +122,7 @@ async def _cluster_configs(admin: Admin) -> dict[str, str]:
     try:
         async with asyncio.timeout(ADVICE_S):
             return {entry.name: entry.value for entry in await admin.configs(all_brokers)}
-    except (TimeoutError, OttlaError):
+    except TimeoutError, OttlaError:
         return {}
 
 
@@ -136,7 +136,7 @@ async def _advice(admin: Admin, cluster: Any, configs: Mapping[str, str]) -> lis
     try:
         async with asyncio.timeout(ADVICE_S):
             topics = await admin.topics()
-    except (TimeoutError, OttlaError):
+    except TimeoutError, OttlaError:
         return []
     brokers, hosts, partitions = cluster.brokers, hosts_of(cluster.brokers), placed_partitions(topics)
     alive = hosts.count(broker.node_id for broker in brokers if not broker.fenced)

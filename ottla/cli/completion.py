@@ -41,7 +41,7 @@ def _completed(
 
     try:
         return [name for name in asyncio.run(work()) if name.startswith(incomplete)]
-    except (OttlaError, TimeoutError):
+    except OttlaError, TimeoutError:
         return []
 
 

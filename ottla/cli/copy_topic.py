@@ -31,7 +31,7 @@ def copy(
 
     echo(f"The offsets of groups, the ACLs and the masking rules of {source} are not copied.", err=True)
 
-    async def work() -> "CopyResult":
+    async def work() -> CopyResult:
         with waits.progress_bar(f"copying {source}", 1) as advance:
             return await TopicCopy(bootstrap, source, target, advance, say_why_it_waits).run(partitions)
 

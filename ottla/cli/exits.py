@@ -8,7 +8,7 @@ import os
 import sys
 import traceback
 from collections.abc import Callable
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import grpc.aio
 import typer
@@ -17,10 +17,8 @@ from ottla.cli.terminal import echo
 from ottla.client.errors import plain_reason
 from ottla.errors import OttlaError, first_error
 
-T = TypeVar("T")
 
-
-def guarded(work: Callable[[], T]) -> T:
+def guarded[T](work: Callable[[], T]) -> T:
     """Run some work, and exit if it fails. The program does this for every command."""
     try:
         return work()

@@ -183,7 +183,7 @@ def down(directory: Dir = DEFAULT_DIR, json: params.Json = False) -> None:
     reports.report(json, {"stopped": stopped}, f"stopped {named}" if stopped else "no node was running")
 
 
-def _cluster_in(directory: Path) -> "LocalCluster":
+def _cluster_in(directory: Path) -> LocalCluster:
     from ottla.local.cluster import LocalCluster
 
     return LocalCluster(directory)
@@ -191,7 +191,7 @@ def _cluster_in(directory: Path) -> "LocalCluster":
 
 def _init_cluster(
     directory: Path, nodes: int | None, base_port: int | None, set_: list[str] | None, secure: bool
-) -> "LocalCluster":
+) -> LocalCluster:
     from ottla.local.cluster import LocalCluster
 
     settings = params.parse_assignments("--set", set_ or [])
@@ -204,7 +204,7 @@ def _init_cluster(
     )
 
 
-def _cluster_json(cluster: "LocalCluster") -> dict[str, Any]:
+def _cluster_json(cluster: LocalCluster) -> dict[str, Any]:
     return {
         "dir": str(cluster.folder),
         "bootstrap": cluster.bootstrap,
@@ -222,7 +222,7 @@ def _cluster_json(cluster: "LocalCluster") -> dict[str, Any]:
     }
 
 
-def _http_lines(cluster: "LocalCluster") -> list[str]:
+def _http_lines(cluster: LocalCluster) -> list[str]:
     """Return the nodes' HTTP addresses. A node's file may set listeners without HTTP."""
     nodes = [node for node in cluster.nodes if node.http]
     lines = [f"Health: {','.join(node.http_url for node in nodes)} (/readyz)"] if nodes else []
@@ -231,7 +231,7 @@ def _http_lines(cluster: "LocalCluster") -> list[str]:
     return lines + [f"Console: {url}{login}" for url in consoles[:1]]
 
 
-def _logins(cluster: "LocalCluster") -> list[str]:
+def _logins(cluster: LocalCluster) -> list[str]:
     from ottla.local.security_files import ADMIN, connection_hints
 
     if not cluster.is_secure:

@@ -24,7 +24,7 @@ MessageName = Annotated[
 ]
 
 
-def chosen_values(proto: Path | None, name: str) -> "ProtobufValues | None":
+def chosen_values(proto: Path | None, name: str) -> ProtobufValues | None:
     """Return what the options name; None without them. Exits if they are invalid."""
     if proto is None and not name:
         return None
@@ -38,7 +38,7 @@ def chosen_values(proto: Path | None, name: str) -> "ProtobufValues | None":
 class ProtobufValues:
     """Converts the values of one command, and reports on standard error what JSON cannot show."""
 
-    def __init__(self, message: "MessageType") -> None:
+    def __init__(self, message: MessageType) -> None:
         self._message = message
         self._has_reported_unknown = False
 

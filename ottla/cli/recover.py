@@ -90,7 +90,7 @@ def _folder(log_dir: str) -> Path:
     return folder
 
 
-def _print_metadata(node_id: int, survivor: "Survivor", *, json: bool) -> None:
+def _print_metadata(node_id: int, survivor: Survivor, *, json: bool) -> None:
     voters = sorted(survivor.membership.voters)
     facts: dict[str, Any] = {
         "node_id": node_id,

@@ -62,7 +62,7 @@ def print_table(
     widths = [max(map(cell_len, column)) for column in zip(columns, *cells, strict=True)]
     limit = shutil.get_terminal_size().columns if overflow == "cut" and sys.stdout.isatty() else None
     for row in (columns, *cells):
-        line = "  ".join(map(set_cell_size, row, widths)).rstrip()
+        line = "  ".join(map(set_cell_size, row, widths, strict=True)).rstrip()
         if limit is not None and cell_len(line) > limit:
             line = f"{set_cell_size(line, limit - 1)}…"
         echo(line)

@@ -133,7 +133,7 @@ class RequestedReset(NamedTuple):
     execute: bool
 
     @classmethod
-    def of(cls, **options: Any) -> "RequestedReset":
+    def of(cls, **options: Any) -> RequestedReset:
         """Create it from the command's options. Exits with usage help for invalid ones."""
         to_offset, shift_by, from_file = options["to_offset"], options["shift_by"], options["from_file"]
         to_time_ms, by_duration = options["to_time_ms"], options["by_duration"]

@@ -3,7 +3,7 @@
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from ottla.cli.exits import guarded
 from ottla.cli.terminal import echo
@@ -11,17 +11,16 @@ from ottla.cli.terminal import echo
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
 
-T = TypeVar("T")
 
 MAX_WAIT_S = 2.0
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a command. Errors become one line on standard error and exit code 1."""
     return guarded(lambda: asyncio.run(work))
 
 
-def ask(work: Coroutine[Any, Any, T]) -> T:
+def ask[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a short query. If it takes long, tell a user at a terminal that it is still waiting."""
 
     async def work_with_notice() -> T:
@@ -34,7 +33,7 @@ def ask(work: Coroutine[Any, Any, T]) -> T:
     return run(work_with_notice())
 
 
-async def with_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+async def with_admin[T](bootstrap: str, work: Callable[[Admin], Awaitable[T]]) -> T:
     """Return the result of some requests to a cluster."""
     from ottla.client.admin import Admin
 
@@ -42,12 +41,12 @@ async def with_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) ->
         return await work(admin)
 
 
-def run_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+def run_admin[T](bootstrap: str, work: Callable[[Admin], Awaitable[T]]) -> T:
     """Run a command with an admin client."""
     return run(with_admin(bootstrap, work))
 
 
-def ask_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+def ask_admin[T](bootstrap: str, work: Callable[[Admin], Awaitable[T]]) -> T:
     """Run a short request with an admin client."""
     return ask(with_admin(bootstrap, work))
 

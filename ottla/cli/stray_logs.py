@@ -114,7 +114,7 @@ def delete(
     reports.report(json, [_facts(copy) for copy in copies], f"deleted {counted(len(copies), 'stray log')} of {topic}")
 
 
-def _survey(bootstrap: str) -> "StrayLogSurvey":
+def _survey(bootstrap: str) -> StrayLogSurvey:
     from ottla.client.stray_logs import find_stray_logs
 
     survey = runner.ask_admin(bootstrap, find_stray_logs)
@@ -123,7 +123,7 @@ def _survey(bootstrap: str) -> "StrayLogSurvey":
     return survey
 
 
-def _of_topic(survey: "StrayLogSurvey", topic: str, topic_id: str) -> "Sequence[StrayLogCopy]":
+def _of_topic(survey: StrayLogSurvey, topic: str, topic_id: str) -> Sequence[StrayLogCopy]:
     copies = [copy for copy in survey.copies if copy.log.topic == topic and topic_id in ("", copy.log.topic_id)]
     if not copies:
         exits.fail(f"there are no stray logs of {topic}; `ottla stray-logs list` shows all")
@@ -133,7 +133,7 @@ def _of_topic(survey: "StrayLogSurvey", topic: str, topic_id: str) -> "Sequence[
     return copies
 
 
-def _facts(copy: "StrayLogCopy") -> dict[str, Any]:
+def _facts(copy: StrayLogCopy) -> dict[str, Any]:
     log = copy.log
     return {
         "topic": log.topic,

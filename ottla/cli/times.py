@@ -33,7 +33,7 @@ def time_ms(text: str, option: str) -> int:
         )
     try:
         parsed_ms = round(datetime.fromisoformat(text).astimezone().timestamp() * 1000)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise typer.BadParameter(f"{text!r} is not a valid time: use one {FORMATS}", param_hint=option) from None
     if parsed_ms < 0:
         # In requests, negative times stand for the start or the end of a log.

@@ -96,8 +96,8 @@ def apply(
 
 
 async def _run(
-    bootstrap: str, file: "TopicFile", select: "Select", wait_s: float, *, validate_only: bool
-) -> tuple[Sequence["Difference"], "Plan"]:
+    bootstrap: str, file: TopicFile, select: Select, wait_s: float, *, validate_only: bool
+) -> tuple[Sequence[Difference], Plan]:
     from ottla.topic_files.applying import Applier
 
     async with Admin(bootstrap) as admin:
@@ -115,7 +115,7 @@ async def _run(
     return applier.applied, plan
 
 
-def _confirmed(shown: "Plan") -> "Select":
+def _confirmed(shown: Plan) -> Select:
     """Ask for the changes that need it. Returns a selection that refuses a later plan with other such changes."""
     from ottla.topic_files.model import TopicFileError
 
@@ -132,7 +132,7 @@ def _confirmed(shown: "Plan") -> "Select":
     if not is_confirmed:
         exits.fail("nothing was changed: confirm with --yes, or create only what is missing with --create-only")
 
-    def select(plan: "Plan") -> Sequence["Difference"]:
+    def select(plan: Plan) -> Sequence[Difference]:
         for difference in plan.differences:
             if difference.risk and difference not in risky:
                 raise TopicFileError([f"the cluster has changed, and this is not confirmed: {difference}; try again"])
@@ -141,14 +141,14 @@ def _confirmed(shown: "Plan") -> "Select":
     return select
 
 
-def _difference_lines(differences: Sequence["Difference"]) -> Iterator[str]:
+def _difference_lines(differences: Sequence[Difference]) -> Iterator[str]:
     for difference in differences:
         yield as_line(str(difference))
         if reason := difference.error or difference.risk:
             yield as_line(f"    ! {reason}")
 
 
-def _dry_run_lines(file: Path, plan: "Plan") -> Iterator[str]:
+def _dry_run_lines(file: Path, plan: Plan) -> Iterator[str]:
     if plan.other_acls:
         yield f"These ACLs are not in {file}, and were kept. Use `ottla acls remove` to revoke them:"
         yield from (as_line(f"  {acl}") for acl in plan.other_acls)
@@ -161,13 +161,13 @@ def _dry_run_lines(file: Path, plan: "Plan") -> Iterator[str]:
     )
 
 
-def creator(path: Path) -> Callable[["LocalCluster"], tuple[dict[str, Any], list[str]]]:
+def creator(path: Path) -> Callable[[LocalCluster], tuple[dict[str, Any], list[str]]]:
     """Check a file now. Returns a function that creates what a running cluster lacks, and returns JSON and lines."""
     from ottla.topic_files.applying import create_missing, read_file
 
     file = read_file(path)
 
-    def create(cluster: "LocalCluster") -> tuple[dict[str, Any], list[str]]:
+    def create(cluster: LocalCluster) -> tuple[dict[str, Any], list[str]]:
         access = cluster.admin_access()
         applied, plan = runner.run(create_missing(access, file.with_max_replicas(len(cluster.nodes))))
         return {"topics": _outcome_facts(applied, plan)}, list(_creation_lines(path, applied, plan))
@@ -175,7 +175,7 @@ def creator(path: Path) -> Callable[["LocalCluster"], tuple[dict[str, Any], list
     return create
 
 
-def _creation_lines(file: Path, applied: Sequence["Difference"], plan: "Plan") -> Iterator[str]:
+def _creation_lines(file: Path, applied: Sequence[Difference], plan: Plan) -> Iterator[str]:
     """Describe a run that has only created what was missing."""
     yield from _difference_lines(applied)
     if plan.differences:
@@ -185,7 +185,7 @@ def _creation_lines(file: Path, applied: Sequence["Difference"], plan: "Plan") -
         yield f"{counted(len(applied), 'change')}; the cluster matches {file}"
 
 
-def _outcome_facts(applied: Sequence["Difference"], plan: "Plan") -> dict[str, Any]:
+def _outcome_facts(applied: Sequence[Difference], plan: Plan) -> dict[str, Any]:
     """Return the JSON of a run: what it has changed, and what still differs."""
     from ottla.topic_files.model import acl_message
 
@@ -197,7 +197,7 @@ def _outcome_facts(applied: Sequence["Difference"], plan: "Plan") -> dict[str, A
     }
 
 
-def _difference_facts(difference: "Difference") -> dict[str, Any]:
+def _difference_facts(difference: Difference) -> dict[str, Any]:
     from ottla.kraft.metadata.acls import Acl
     from ottla.topic_files.model import acl_message
 
@@ -279,7 +279,7 @@ def _confirm_overwrite(file: Path) -> None:
         exits.fail(f"{file} was not changed: choose another file with --output")
 
 
-async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[str, str] | None) -> "ClusterSnapshot":
+async def _read_cluster(bootstrap: str, kafka_bootstrap: str, properties: dict[str, str] | None) -> ClusterSnapshot:
     from ottla.client.kafka.admin import KafkaAdmin
     from ottla.topic_files import kafka_snapshot, ottla_snapshot
 

@@ -132,7 +132,7 @@ def _confirm(question: str, *, yes: bool) -> None:
         raise typer.Exit(1)
 
 
-def _facts(transaction: "DescribedTransaction") -> dict[str, Any]:
+def _facts(transaction: DescribedTransaction) -> dict[str, Any]:
     return {
         "transactional_id": transaction.transactional_id,
         "state": transaction.state,
@@ -143,7 +143,7 @@ def _facts(transaction: "DescribedTransaction") -> dict[str, Any]:
     }
 
 
-def _print_table(transactions: Sequence["DescribedTransaction"]) -> None:
+def _print_table(transactions: Sequence[DescribedTransaction]) -> None:
     rows = (_facts(transaction).values() for transaction in transactions)
     reports.print_table(
         ["TRANSACTIONAL-ID", "STATE", "PRODUCER", "EPOCH", "OPEN-FOR", "TIMEOUT"],

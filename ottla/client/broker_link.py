@@ -50,7 +50,7 @@ class BrokerLink:
         node_id: int,
         address: str,
         channel: grpc.aio.Channel,
-        acks: "pb.Acks.ValueType",
+        acks: pb.Acks.ValueType,
         timeout_s: float,
         answered: Answered,
         broken: Broken,
@@ -120,9 +120,7 @@ class BrokerLink:
                 self._call.cancel()
         self._broken(self, self.outstanding, self._reason or error)
 
-    async def _write(
-        self, call: "grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse]"
-    ) -> None:
+    async def _write(self, call: grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse]) -> None:
         now_s = asyncio.get_running_loop().time
         while True:
             await self._wake.wait()
@@ -134,7 +132,7 @@ class BrokerLink:
                     await call.write(pb.StreamProduceRequest(send_keepalives=True))
                 await call.write(self._unsent.popleft())
 
-    async def _read(self, call: "grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse]") -> None:
+    async def _read(self, call: grpc.aio.StreamStreamCall[pb.StreamProduceRequest, pb.StreamProduceResponse]) -> None:
         while True:
             try:
                 message = await call.read()

@@ -6,7 +6,6 @@ import random
 import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TypeVar
 
 import grpc
 import grpc.aio
@@ -46,8 +45,6 @@ MAYBE_TLS = re.compile(
     r"closed|reset|handshake|ssl|tls|TSI_|certificate|verification|HTTP/?2|end of tcp|broken|secure read", re.IGNORECASE
 )
 """Finds the errors of gRPC that the wrong TLS settings can cause."""
-Reply = TypeVar("Reply")
-Stub = TypeVar("Stub")
 
 
 class Leader(msgspec.Struct, frozen=True):
@@ -196,9 +193,9 @@ class ClusterView:
         request = pb.GetMetadataRequest(topics=topics)
         return await self.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
 
-    async def call(
+    async def call[Reply](
         self,
-        attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]],
+        attempt: Callable[[admin_pb2_grpc.AdminServiceAsyncStub, float], Awaitable[Reply]],
         *,
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
@@ -208,9 +205,9 @@ class ClusterView:
         """
         return await self._first_response(admin_pb2_grpc.AdminServiceStub, attempt, node_id, timeout_s)
 
-    async def ask_log(
+    async def ask_log[Reply](
         self,
-        attempt: Callable[["log_pb2_grpc.LogServiceAsyncStub", float], Awaitable[Reply]],
+        attempt: Callable[[log_pb2_grpc.LogServiceAsyncStub, float], Awaitable[Reply]],
         *,
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
@@ -218,9 +215,9 @@ class ClusterView:
         """Call the log service at the first node that responds, or at `node_id`; see `_first_response`."""
         return await self._first_response(log_pb2_grpc.LogServiceStub, attempt, node_id, timeout_s)
 
-    async def ask_groups(
+    async def ask_groups[Reply](
         self,
-        attempt: Callable[["groups_pb2_grpc.GroupServiceAsyncStub", float], Awaitable[Reply]],
+        attempt: Callable[[groups_pb2_grpc.GroupServiceAsyncStub, float], Awaitable[Reply]],
         *,
         timeout_s: float = ATTEMPT_TIMEOUT_S,
         node_id: int | None = None,
@@ -228,9 +225,9 @@ class ClusterView:
         """Call the group service at the first node that responds, or at `node_id`; see `_first_response`."""
         return await self._first_response(groups_pb2_grpc.GroupServiceStub, attempt, node_id, timeout_s)
 
-    async def ask_messaging(
+    async def ask_messaging[Reply](
         self,
-        attempt: Callable[["messaging_pb2_grpc.MessagingServiceAsyncStub", float], Awaitable[Reply]],
+        attempt: Callable[[messaging_pb2_grpc.MessagingServiceAsyncStub, float], Awaitable[Reply]],
         *,
         timeout_s: float = ATTEMPT_TIMEOUT_S,
     ) -> Reply:
@@ -250,7 +247,7 @@ class ClusterView:
             raise StillConnectingError
         return self.channel(address)
 
-    async def call_node(
+    async def call_node[Reply](
         self, address: str, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], connect_s: float = CONNECT_S
     ) -> Reply:
         """Make a unary call, after the delay that the node has asked for if it is overloaded."""
@@ -266,7 +263,7 @@ class ClusterView:
         self.patience.note_answer(loop.time() - began_s)
         return reply
 
-    async def _first_response(
+    async def _first_response[Stub, Reply](
         self,
         stub: Callable[[grpc.aio.Channel], Stub],
         attempt: Callable[[Stub, float], Awaitable[Reply]],

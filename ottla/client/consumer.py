@@ -7,7 +7,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Self, TypeVar, get_args
+from typing import Self, get_args
 
 from ottla.client.background import Background
 from ottla.client.claim_checks.value_store import ValueStore
@@ -27,8 +27,6 @@ from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.common.backoff import Backoff
-
-T = TypeVar("T")
 
 FOREVER_S = 3600.0
 GROUP_CHECK_S = 0.001
@@ -479,7 +477,7 @@ class Consumer:
         """
         return await self._poll(timeout_s, lambda: self._reader.take_partitions(max_records))
 
-    async def _poll(self, timeout_s: float, take: Callable[[], list[T]]) -> list[T]:
+    async def _poll[T](self, timeout_s: float, take: Callable[[], list[T]]) -> list[T]:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         self._polling(True, loop.time())

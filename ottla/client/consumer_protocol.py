@@ -1,7 +1,6 @@
 """Decodes the subscriptions and assignments that members of classic groups exchange. No I/O."""
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
@@ -14,8 +13,6 @@ from ottla.wire.consumer_protocol import (
 )
 from ottla.wire.errors import WireError
 from ottla.wire.schema import KafkaMessage
-
-M = TypeVar("M", bound=KafkaMessage)
 
 
 def decode_subscription(data: bytes) -> ConsumerProtocolSubscription:
@@ -38,7 +35,7 @@ def read_partitions(protocol_type: str, assignment: bytes) -> tuple[TopicPartiti
         return ()
 
 
-def _read(kind: type[M], data: bytes) -> M:
+def _read[M: KafkaMessage](kind: type[M], data: bytes) -> M:
     try:
         return read(kind, data)
     except WireError as error:

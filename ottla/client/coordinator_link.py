@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 import grpc
 import grpc.aio
@@ -27,16 +27,15 @@ MOVED = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCo
 _RETRIED = (*MOVED, ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.UNSTABLE_OFFSET_COMMIT)
 
 
-Reply = TypeVar("Reply")
-Attempt = Callable[["groups_pb2_grpc.GroupServiceAsyncStub", float], Awaitable[Reply]]
-ChannelAttempt = Callable[[grpc.aio.Channel, float], Awaitable[Reply]]
+type Attempt[Reply] = Callable[[groups_pb2_grpc.GroupServiceAsyncStub, float], Awaitable[Reply]]
+type ChannelAttempt[Reply] = Callable[[grpc.aio.Channel, float], Awaitable[Reply]]
 
 
 class _MemberWatch(NamedTuple):
     """The open call of a member, and the address of the coordinator that serves it."""
 
     address: str
-    call: "grpc.aio.UnaryStreamCall[pb.WatchMemberRequest, pb.WatchMemberResponse]"
+    call: grpc.aio.UnaryStreamCall[pb.WatchMemberRequest, pb.WatchMemberResponse]
 
 
 class CoordinatorLink:
@@ -57,7 +56,7 @@ class CoordinatorLink:
         """The coordinator's address, if it is known."""
         return self._address
 
-    async def call(
+    async def call[Reply](
         self,
         attempt: Attempt[Reply],
         refusal: Callable[[Reply], BrokerError | None],
@@ -82,7 +81,7 @@ class CoordinatorLink:
             max_wait_s,
         )
 
-    async def call_on_channel(
+    async def call_on_channel[Reply](
         self,
         attempt: ChannelAttempt[Reply],
         refusal: Callable[[Reply], BrokerError | None],
@@ -96,7 +95,7 @@ class CoordinatorLink:
             lambda error: (isinstance(error, NoBrokerError) or error.code in _RETRIED) and self._view.has_reached_node,
         )
 
-    async def _attempt_request(
+    async def _attempt_request[Reply](
         self, attempt: ChannelAttempt[Reply], refusal: Callable[[Reply], BrokerError | None], timeout_s: float
     ) -> Reply:
         address = self._address or await self.find()
@@ -125,7 +124,7 @@ class CoordinatorLink:
             self.end_watch_call()
         return reply
 
-    async def _watched(self, address: str, call: Awaitable[Reply]) -> Reply:
+    async def _watched[Reply](self, address: str, call: Awaitable[Reply]) -> Reply:
         """Await a call, but only until the group has another coordinator: a paused node neither responds nor
         disconnects.
         """

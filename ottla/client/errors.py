@@ -40,7 +40,7 @@ class BrokerError(ClientError):
         self.leader_address = f"{hint.host}:{hint.port}" if hint and hint.host else ""
 
     @classmethod
-    def of_call(cls, error: grpc.aio.AioRpcError) -> "BrokerError":
+    def of_call(cls, error: grpc.aio.AioRpcError) -> BrokerError:
         """Create it from the status and google.rpc details of a failed call.
 
         Args:

@@ -76,7 +76,6 @@ class RecordAccumulator:
 
     @cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
-        # In Python 3.11, each lookup is a system call.
         return asyncio.get_running_loop()
 
     def largest_value(self, topic: str) -> int:

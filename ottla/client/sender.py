@@ -73,7 +73,7 @@ class SenderSettings(msgspec.Struct, frozen=True, kw_only=True):
     delivery_timeout_s: float
     request_timeout_s: float
     compression: Compression
-    acks: "pb.Acks.ValueType"
+    acks: pb.Acks.ValueType
     idempotent: bool
     transactional_id: str = ""
 

@@ -10,7 +10,7 @@ import heapq
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.client.admin import Admin
 from ottla.client.bulk_sender import BulkSender
@@ -33,8 +33,6 @@ from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Header, Record
 from ottla.records.stream import UnreadableBatchError, decode_batches
 from ottla.v1 import admin_pb2 as pb
-
-T = TypeVar("T")
 
 log = logging.getLogger("ottla")
 
@@ -131,12 +129,12 @@ class TopicCopy:
             starts = await offsets(topic, OffsetSpec.EARLIEST, "read_uncommitted")
             ends = await offsets(topic, OffsetSpec.LATEST, "read_uncommitted")
             stable = await offsets(topic, OffsetSpec.LATEST, "read_committed")
-            if any(map(int.__lt__, stable, ends)):
+            if any(map(int.__lt__, stable, ends, strict=True)):
                 raise ClientError(
                     f"{name} has an open transaction: stop its producers, and wait until `ottla transactions list` "
                     "shows that it has ended"
                 )
-            return _Snapshot(topic, list(map(range, starts, ends)))
+            return _Snapshot(topic, list(map(range, starts, ends, strict=True)))
 
         async def offsets(topic: pb.Topic, spec: OffsetSpec, level: IsolationLevel) -> list[int]:
             queries: dict[tuple[str, int], OffsetSpec | int] = {(name, n): spec for n in range(len(topic.partitions))}
@@ -145,7 +143,7 @@ class TopicCopy:
 
         return await self._through_outages(ask)
 
-    async def _through_outages(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _through_outages[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         def is_outage(error: OttlaError) -> bool:
             return error.retriable and error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 

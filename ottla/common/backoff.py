@@ -3,11 +3,8 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from ottla.errors import OttlaError
-
-T = TypeVar("T")
 
 
 class Backoff:
@@ -51,7 +48,7 @@ class Backoff:
     def _varied_s(self) -> float:
         return self.pause_s if self._rng is None else self.pause_s * (0.5 + self._rng.random())
 
-    async def retry(
+    async def retry[T](
         self,
         attempt: Callable[[], Awaitable[T]],
         timeout_s: float,

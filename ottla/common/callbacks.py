@@ -1,12 +1,12 @@
 """Lists of callbacks that run when something happens."""
 
 from collections.abc import Callable
-from typing import Generic, TypeVarTuple
+from typing import TypeVarTuple
 
 Details = TypeVarTuple("Details")
 
 
-class Callbacks(Generic[*Details]):
+class Callbacks[*Details]:
     """Calls all registered callbacks in the order of their registration; a set's order would differ from run to run."""
 
     def __init__(self) -> None:

@@ -36,7 +36,7 @@ class ChildProcess:
         threading.Thread(target=lambda: self._exit_code.set_result(reap()), name="reaper", daemon=True).start()
 
     @classmethod
-    def spawn(cls, *arguments: str, **options: Any) -> "ChildProcess":
+    def spawn(cls, *arguments: str, **options: Any) -> ChildProcess:
         """Start Python, which gets its end of the connection from `parent_connection`. Raises OSError.
 
         `options` are passed to Popen. Any thread may call this.

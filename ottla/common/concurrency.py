@@ -1,19 +1,15 @@
 """Runs several coroutines that end together, inside a task that continues afterwards.
 
-`asyncio.TaskGroup` is for tasks that end with their group. In Python 3.11.2 (Debian 12) a failing group can leave a
-cancellation request on its parent task, and a later `asyncio.timeout` there then ends the task instead of raising
-TimeoutError. A loop that connects, fails and tries again must therefore not hold a group in its own task.
+`asyncio.TaskGroup` waits for all of its tasks, and raises a group of errors. A loop that connects, fails and tries
+again wants to end with the first task, and to handle that task's own error.
 """
 
 import asyncio
 from collections.abc import Awaitable, Coroutine, Iterable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
-FutureT = TypeVar("FutureT", bound=asyncio.Future[Any])
+from typing import Any
 
 
-async def wait_for_futures(
+async def wait_for_futures[FutureT: asyncio.Future[Any]](
     futures: Iterable[FutureT], *, timeout_s: float | None = None, until_first: bool = False
 ) -> tuple[set[FutureT], set[FutureT]]:
     """Wait until all futures are done, or the first one, and return (done, pending), as `asyncio.wait` does.
@@ -38,7 +34,7 @@ async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
         return False
 
 
-async def shielded(future: asyncio.Future[T]) -> T:
+async def shielded[T](future: asyncio.Future[T]) -> T:
     """Wait for a future without cancelling it when this task is cancelled, as `asyncio.shield` does.
 
     In Python 3.14, `asyncio.shield` logs an error that comes after the cancellation, even if another task handles it.
@@ -75,11 +71,11 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, object] | asyncio.Futu
             task.result()
 
 
-async def run_uncancelled(work: asyncio.Future[T] | Coroutine[Any, Any, T], grace_s: float | None = None) -> T:
+async def run_uncancelled[T](work: asyncio.Future[T] | Coroutine[Any, Any, T], grace_s: float | None = None) -> T:
     """Wait for a cleanup or a thread, however often this task is cancelled; the cancellation is raised afterwards.
 
-    A `finally` block needs this after a task group: since Python 3.13, a group that fails while it is cancelled raises
-    its errors and cancels the next `await`. With `grace_s`, the work is cancelled that much later, too.
+    A `finally` block needs this after a task group: a group that fails while it is cancelled raises its errors and
+    cancels the next `await`. With `grace_s`, the work is cancelled that much later, too.
     """
     # A TaskGroup would pass the cancellation on to the work. The loop below awaits the task.
     future = work if isinstance(work, asyncio.Future) else asyncio.get_running_loop().create_task(work)
@@ -107,7 +103,7 @@ def cancelled_by_us() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-async def run_to_their_ends(work: Iterable[Awaitable[T]]) -> list[T]:
+async def run_to_their_ends[T](work: Iterable[Awaitable[T]]) -> list[T]:
     """Run all at once, and return their results. The first error is raised only when all have ended."""
     results = []
     for result in await asyncio.gather(*work, return_exceptions=True):

@@ -8,13 +8,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
 
 from ottla.common.interleaving import INTERLEAVING
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 CPU_THREADS = 2
 
@@ -33,13 +29,13 @@ async def cpu_thread_slot() -> AsyncIterator[None]:
         yield
 
 
-async def run_in_cpu_thread(work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+async def run_in_cpu_thread[**P, T](work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Return the result of CPU-heavy work that is done in a thread. Raises what the work raises."""
     async with cpu_thread_slot():
         return await run_in_held_slot(partial(work, *args, **kwargs))
 
 
-async def run_in_held_slot(work: Callable[[], T]) -> T:
+async def run_in_held_slot[T](work: Callable[[], T]) -> T:
     """Do the same as `run_in_cpu_thread`, for a caller that holds a `cpu_thread_slot`."""
     interleaving = INTERLEAVING.get()
     return await (asyncio.to_thread(work) if interleaving is None else interleaving.run_like_thread(work))

@@ -22,14 +22,14 @@ class Durations:
         self.buckets[duration_ns.bit_length()] += 1
         self.total_ns += duration_ns
 
-    def since(self, before: "Durations") -> "Durations":
+    def since(self, before: Durations) -> Durations:
         """Return what was counted since `before`, an earlier copy."""
         difference = Durations()
         difference.buckets = [count - earlier for count, earlier in zip(self.buckets, before.buckets, strict=True)]
         difference.total_ns = self.total_ns - before.total_ns
         return difference
 
-    def copy(self) -> "Durations":
+    def copy(self) -> Durations:
         """Return a copy of the present state."""
         return self.since(Durations())
 

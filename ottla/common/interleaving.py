@@ -8,9 +8,6 @@ import asyncio
 import random
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TypeVar
-
-T = TypeVar("T")
 
 YIELD_MAX_S = 0.005
 THREAD_MAX_S = 0.02
@@ -29,7 +26,7 @@ class Interleaving:
         if self._yield_chance and self._rng.random() < self._yield_chance:
             await asyncio.sleep(self._rng.choice((0, self._rng.uniform(0, YIELD_MAX_S))))
 
-    async def run_like_thread(self, work: Callable[[], T]) -> T:
+    async def run_like_thread[T](self, work: Callable[[], T]) -> T:
         """Return the result of the work. Other tasks run before it begins, and before the caller continues."""
         await asyncio.sleep(self._rng.uniform(0, THREAD_MAX_S / 2))
         try:

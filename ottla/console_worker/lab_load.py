@@ -86,7 +86,7 @@ class LabLoads:
         self._running = 0
 
     @route("POST", "/lab/load")
-    async def run_load(self, _caller: Caller, request: LoadRequest) -> AsyncGenerator[LoadSample, None]:
+    async def run_load(self, _caller: Caller, request: LoadRequest) -> AsyncGenerator[LoadSample]:
         """Produce to the topic `ottla-lab` and report four times a second, until the time is over or the request ends.
 
         The caller also needs the rights to create and write that topic.

@@ -104,7 +104,7 @@ class WorkerServer:
 
 
 async def _send_stream(
-    head: ReplyHead, parts: AsyncGenerator[bytes | msgspec.Struct, None], writer: asyncio.StreamWriter
+    head: ReplyHead, parts: AsyncGenerator[bytes | msgspec.Struct], writer: asyncio.StreamWriter
 ) -> None:
     """Send the head after the first part is ready, so that an early error still decides the HTTP status."""
     async with aclosing(parts):

@@ -5,7 +5,7 @@ import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from sqlalchemy import URL, Connection, Engine, create_engine, func, make_url, select
 from sqlalchemy.exc import ArgumentError
@@ -14,9 +14,6 @@ from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 from ottla.database import tables
 from ottla.database.errors import DatabaseError
 from ottla.migrations.sql_tables import convert_tables, require_todays_tables
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 SUPPORTED_BACKENDS = ("postgresql", "sqlite")
 CREATION_LOCK = 0x6F74746C61
@@ -46,7 +43,7 @@ class Database:
         self._threads = ThreadPoolExecutor(THREADS_MAX, "ottla-database")
         _check(self._engine.url)
         if self._owns_engine and isinstance(self._engine, Engine):
-            # Few programs call `close`, and Python 3.13 warns about SQLite connections that are garbage collected.
+            # Few programs call `close`, and Python warns about SQLite connections that are garbage collected.
             weakref.finalize(self, self._engine.dispose).atexit = False
 
     def __str__(self) -> str:
@@ -67,12 +64,12 @@ class Database:
             await self._run(_create_tables if self._may_create else require_todays_tables)
             self._has_tables = True
 
-    async def run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def run[**P, T](self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Run a function in its own transaction. Raises the errors of the function, and SQLAlchemyError or OSError."""
         await self.prepare()
         return await self._run(work, *args, **kwargs)
 
-    async def _run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def _run[**P, T](self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
         engine = self._engine
         if isinstance(engine, AsyncEngine):
             async with engine.begin() as connection:

@@ -59,9 +59,9 @@ class Inbox:
     def first_time(self, session: Blocking, message: Received) -> bool: ...
 
     @overload
-    def first_time(self, session: Asynchronous, message: Received) -> "PendingCheck": ...
+    def first_time(self, session: Asynchronous, message: Received) -> PendingCheck: ...
 
-    def first_time(self, session: Blocking | Asynchronous, message: Received) -> "bool | PendingCheck":
+    def first_time(self, session: Blocking | Asynchronous, message: Received) -> bool | PendingCheck:
         """Return whether the message has had no effect yet, and record it in the session's transaction.
 
         If another transaction processes the same message, this waits for its end.

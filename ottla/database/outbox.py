@@ -134,7 +134,7 @@ class Outbox:
         """Send the committed records; returns when none are left."""
         await self._relay().drain()
 
-    def _relay(self) -> "Relay":
+    def _relay(self) -> Relay:
         # Programs that only add records do not need a client of the cluster.
         from ottla.database.relay import Relay
 

@@ -33,7 +33,7 @@ REFUSALS = (BrokerError, RecordTooLargeError, DatabaseError)
 class OutboxBatch:
     """Sends rows of one topic, none before an earlier one of its key. A row that is neither sent nor refused waits."""
 
-    def __init__(self, producer: Producer, closed: "ClosedTopics") -> None:
+    def __init__(self, producer: Producer, closed: ClosedTopics) -> None:
         """The producer's batches must be large enough for all rows, so that the rows for a partition arrive
         together.
         """

@@ -28,7 +28,7 @@ TOPICS_MAX = 32
 AGE_EVERY_S = 1.0
 
 
-running: dict["Relay", asyncio.AbstractEventLoop] = {}
+running: dict[Relay, asyncio.AbstractEventLoop] = {}
 """The relays of this process with their event loops. `ottla.testing` waits for them."""
 
 
@@ -128,7 +128,7 @@ class Relay:
             await asyncio.gather(*sending.values(), return_exceptions=True)
             await _abandon(producer)
 
-    async def _start_sends(self, producer: Producer, sending: dict[str, "asyncio.Task[None]"]) -> None:
+    async def _start_sends(self, producer: Producer, sending: dict[str, asyncio.Task[None]]) -> None:
         """Start a task for the next rows of each topic that has none. Raises the errors of these tasks."""
         loop, closed, backoff = asyncio.get_running_loop(), ClosedTopics(), Backoff(PAUSE_S, PAUSE_MAX_S, growth=1.5)
         while True:

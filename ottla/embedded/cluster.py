@@ -157,7 +157,7 @@ class Embedded:
             self._temporary.cleanup()
 
 
-def _addresses(nodes: "EmbeddedNodes | ProcessNodes") -> list[str]:
+def _addresses(nodes: EmbeddedNodes | ProcessNodes) -> list[str]:
     return [address for node in nodes.addresses for address in (node.grpc, node.kafka)]
 
 

@@ -4,7 +4,6 @@ import asyncio
 import random
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from ottla.cluster.clocks.cluster_clock import LocalSystemClock, SystemClock
 from ottla.cluster.listeners.kafka.responders import RequestResponder
@@ -15,8 +14,6 @@ from ottla.cluster.peers.network import PeerNetwork
 from ottla.simulator.disk import SimDisk
 from ottla.test_cluster.interceptor import Interceptions
 
-T = TypeVar("T")
-
 
 class MemoryDisk(SimDisk):
     """An in-memory disk that outlives the node that uses it."""
@@ -25,7 +22,7 @@ class MemoryDisk(SimDisk):
         """Invalidate the open files of a node that has ended. Their contents remain."""
         self.kill()
 
-    async def work(self, job: Callable[[], T]) -> T:
+    async def work[T](self, job: Callable[[], T]) -> T:
         """Run a job in a thread, so that the other nodes continue."""
         return await asyncio.to_thread(job)
 

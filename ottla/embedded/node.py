@@ -92,7 +92,7 @@ class EmbeddedNode:
         self._node = self._task = None
 
 
-def _cause(task: "asyncio.Task[None]") -> BaseException | str:
+def _cause(task: asyncio.Task[None]) -> BaseException | str:
     if task.cancelled():
         return "it was killed"
     error = task.exception()

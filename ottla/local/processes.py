@@ -122,7 +122,7 @@ def has_ended(process_id: int) -> bool:
         process = psutil.Process(process_id)
         status = process.status()
         return status == psutil.STATUS_DEAD or (status == psutil.STATUS_ZOMBIE and process.num_threads() <= 1)
-    except (psutil.NoSuchProcess, psutil.AccessDenied):
+    except psutil.NoSuchProcess, psutil.AccessDenied:
         # macOS does not count the threads of a zombie.
         return True
 

@@ -4,7 +4,7 @@ import asyncio
 import struct
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, suppress
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -58,10 +58,7 @@ class _Network(Protocol):
     async def close(self) -> None: ...
 
 
-S = TypeVar("S", bound=_Stored)
-
-
-def peek_if_old(peek: Callable[[Disk], S], disk: Disk) -> S | None:
+def peek_if_old[S: _Stored](peek: Callable[[Disk], S], disk: Disk) -> S | None:
     """Return the metadata store if its directory needs a migration. Raises DataDirectoryError, and what `peek` raises.
 
     A node that is still copying an old log also has an old level. But it was admitted later, so the part that it has

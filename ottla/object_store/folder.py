@@ -11,13 +11,10 @@ from contextlib import suppress
 from itertools import islice, takewhile
 from pathlib import Path
 from threading import Thread
-from typing import TypeVar
 
 from ottla.common.fsync import sync_file, sync_folder
 from ottla.object_store.limits import PAGE_OBJECTS, checked_key
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
-
-T = TypeVar("T")
 
 THREADS_MAX = 8
 _CREATE_RETRIES = 10
@@ -55,7 +52,7 @@ class FolderStore(ObjectStore):
     async def delete(self, key: str) -> None:
         await self._run("delete", key, self._delete)
 
-    async def _run(self, action: str, key: str, work: Callable[[Path], T]) -> T:
+    async def _run[T](self, action: str, key: str, work: Callable[[Path], T]) -> T:
         path, loop = self._root / checked_key(key), asyncio.get_running_loop()
         result: Future[T] = Future()
         result.set_running_or_notify_cancel()
@@ -112,7 +109,7 @@ class FolderStore(ObjectStore):
     def _walk(self, folder: str) -> Iterator[StoredObject]:
         try:
             entries = list(os.scandir(self._root / folder))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return
         for entry in entries:
             key = f"{folder}/{entry.name}"
@@ -146,5 +143,5 @@ def _read(path: Path, start: int, size: int) -> bytes:
         with path.open("rb") as file:
             file.seek(start)
             return file.read(max(0, min(size, os.fstat(file.fileno()).st_size - start)))
-    except (FileNotFoundError, IsADirectoryError, NotADirectoryError):
+    except FileNotFoundError, IsADirectoryError, NotADirectoryError:
         raise MissingObjectError(f"file://{path} does not exist") from None

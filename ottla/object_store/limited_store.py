@@ -8,7 +8,7 @@ from copy import copy
 from functools import partial
 from itertools import count
 from random import Random
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.common.concurrency import run_until_first_ends
 from ottla.object_store.capacity import SMALL_BYTES, Attempt, Capacity, Link
@@ -20,8 +20,6 @@ from ottla.object_store.store import (
     ThrottledError,
     TransientStoreError,
 )
-
-T = TypeVar("T")
 
 THROTTLED_MAX_S = 120.0
 """A store that throttles one request for this long has an outage."""
@@ -61,7 +59,7 @@ class LimitedStore(ObjectStore):
         self._queues = defaultdict[tuple[Link, bool], deque[_Waiter]](deque)
         """By direction, and by whether the requests are small. Those do not wait behind transfers."""
 
-    def urgent(self) -> "LimitedStore":
+    def urgent(self) -> LimitedStore:
         """Return this store for a few small requests that must not wait for others."""
         store = copy(self)
         store._is_urgent = True  # noqa: SLF001 - the same class
@@ -103,7 +101,7 @@ class LimitedStore(ObjectStore):
             yield page
             send = next_page
 
-    async def _request(
+    async def _request[T](
         self,
         action: str,
         send: Callable[[], Awaitable[T]],
@@ -132,7 +130,7 @@ class LimitedStore(ObjectStore):
                     self.capacity.delivered(attempt, size_of(result), loop.time())
                     return result
 
-    async def _send(self, action: str, send: Callable[[], Awaitable[T]], attempt: Attempt) -> T:
+    async def _send[T](self, action: str, send: Callable[[], Awaitable[T]], attempt: Attempt) -> T:
         results: list[T] = []
 
         async def transfer() -> None:
@@ -205,7 +203,7 @@ class LimitedStore(ObjectStore):
             waiter.turn.set_result(None)
 
 
-async def repeated(attempt: Callable[[], Awaitable[T]]) -> T:
+async def repeated[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """Make a few attempts while they raise TransientStoreError. One that writes must choose a new key each time."""
     for pause_s in REPEAT_PAUSES_S:
         with suppress(TransientStoreError):

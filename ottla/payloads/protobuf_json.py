@@ -48,11 +48,11 @@ class MessageTypes:
         except (TypeError, RecursionError) as error:
             raise PayloadError(f"the protobuf schema is invalid: {error}") from None
 
-    def find_message(self, name: str) -> "MessageType":
+    def find_message(self, name: str) -> MessageType:
         """Return the message with this full name. Raises PayloadError."""
         try:
             self._pool.FindMessageTypeByName(name)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             close = [each for each in self._names if each.lower().endswith(name.lower().rpartition(".")[2])]
             names = listed((close or self._names)[:NAMES_SHOWN]) or "no messages"
             raise PayloadError(f"the protobuf schema has no message {name!r}; it has {names}") from None

@@ -123,7 +123,7 @@ class SchemaRegistry(Schemas):
         text = await self._rest.get(f"{path}?format=serialized", SchemaText)
         try:
             file = FileDescriptorProto.FromString(base64.b64decode(text.schema, validate=True))
-        except (ValueError, DecodeError):
+        except ValueError, DecodeError:
             raise SchemaRegistryError(f"{self._rest.url}{path} does not support format=serialized") from None
         for reference in text.references or ():
             await self._add_file(reference.name, _version_path(reference.subject, reference.version), files, seen)

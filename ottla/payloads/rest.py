@@ -3,7 +3,6 @@
 import asyncio
 import math
 import ssl
-from typing import TypeVar
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -17,7 +16,6 @@ except ModuleNotFoundError as error:
     error.add_note("`pip install 'ottla[schemas]'` installs the HTTP client for schema registries")
     raise
 
-T = TypeVar("T")
 
 TRIES = 3
 PAUSE_S = 0.2
@@ -55,15 +53,15 @@ class Rest:
         self._tls = tls or httpx2.create_ssl_context()
         self._timeout_s = timeout_s
 
-    async def get(self, path: str, response_type: type[T]) -> T:
+    async def get[T](self, path: str, response_type: type[T]) -> T:
         """Send a GET request. Raises SchemaRegistryError."""
         return await self._request("GET", path, None, response_type)
 
-    async def post(self, path: str, body: msgspec.Struct, response_type: type[T]) -> T:
+    async def post[T](self, path: str, body: msgspec.Struct, response_type: type[T]) -> T:
         """Send a POST request. Raises SchemaRegistryError."""
         return await self._request("POST", path, msgspec.json.encode(body), response_type)
 
-    async def _request(self, method: str, path: str, body: bytes | None, response_type: type[T]) -> T:
+    async def _request[T](self, method: str, path: str, body: bytes | None, response_type: type[T]) -> T:
         last, backoff = "no answer", Backoff(PAUSE_S, math.inf)
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -98,7 +96,7 @@ class Rest:
             raise RefusedError(self._reason(path, response.status_code, text), response.status_code)
         return bytes(text)
 
-    def _read(self, path: str, text: bytes, response_type: type[T]) -> T:
+    def _read[T](self, path: str, text: bytes, response_type: type[T]) -> T:
         try:
             return msgspec.json.decode(text, type=response_type)
         except (ValueError, RecursionError) as error:
@@ -112,7 +110,7 @@ class Rest:
         else:
             try:
                 why = msgspec.json.decode(text, type=_ErrorResponse).message
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 why = text[:200].decode(errors="replace")
         return f"the schema registry refused {self.url}{path} with {status}: {why}"
 

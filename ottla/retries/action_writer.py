@@ -119,7 +119,7 @@ class ActionWriter:
         self._redrives = 0  # Counts those of users. If one comes during a cleaning, nothing is deleted.
         self._ended = False  # Whether `run` has ended. It never runs again.
 
-    async def run(self, failed: "asyncio.Future[None]") -> None:
+    async def run(self, failed: asyncio.Future[None]) -> None:
         """Write to and watch the retry log until cancelled. Raises FencedError, append errors and that of `failed`."""
         try:
             await run_until_first_ends(self._write(), self._watch(), failed)

@@ -475,7 +475,7 @@ class Dispatcher:
         """The offset and metadata to commit."""
         return self._engine.position(self._clock.now_ms())
 
-    async def run(self, wake: Callable[[], None], failed: "asyncio.Future[None]") -> None:
+    async def run(self, wake: Callable[[], None], failed: asyncio.Future[None]) -> None:
         """Write to and watch the retry log, and call `wake` whenever `begin_call` may have a new call.
 
         It runs until cancelled. Raises the error of `failed`, FencedError and append errors; the partition must then be

@@ -29,7 +29,7 @@ LEAVE_TIMEOUT_S = 5.0
 class Executor(Protocol):
     """Handles the records that a dispatcher hands out."""
 
-    failed: "asyncio.Future[None]"
+    failed: asyncio.Future[None]
 
     @property
     def busy(self) -> int:

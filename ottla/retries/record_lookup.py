@@ -22,7 +22,7 @@ class CacheBudget(Protocol):
         """The bytes that each partition may take if all of them need memory at the same time."""
         ...
 
-    def cache_changed(self, cache: "RecordLookup", /) -> None:
+    def cache_changed(self, cache: RecordLookup, /) -> None:
         """Count the new size of a cache."""
         ...
 

@@ -18,7 +18,7 @@ class Wakeups:
         self._due_ms = NEVER_MS
         self._timer: asyncio.Task[None] | None = None  # It exists exactly while `_due_ms` is not NEVER_MS.
 
-    def start(self, callback: Callable[[], None], failed: "asyncio.Future[None]") -> None:
+    def start(self, callback: Callable[[], None], failed: asyncio.Future[None]) -> None:
         """Run the callback soon, and whenever it is due from now on. `failed` gets its error."""
         self._callback, self._failed = callback, failed
         self.set()

@@ -127,7 +127,7 @@ class SimChannel:
 
     def unary_stream(
         self, path: str, request_serializer: Write, response_deserializer: Read, **_: Any
-    ) -> Callable[[object], "SimStream"]:
+    ) -> Callable[[object], SimStream]:
         """Return a callable for a method with one request and a stream of responses."""
 
         def call(request: object) -> SimStream:
@@ -140,7 +140,7 @@ class SimChannel:
 
     def stream_stream(
         self, path: str, request_serializer: Write, response_deserializer: Read, **_: Any
-    ) -> Callable[[], "SimStream"]:
+    ) -> Callable[[], SimStream]:
         """Return a callable for a method with a stream of requests and a stream of responses."""
         method = Method(path, request_serializer, response_deserializer)
         return lambda: SimStream(self._channels, self._node, method, None)
@@ -187,7 +187,7 @@ class SimStream:
             raise asyncio.CancelledError
         raise message.error()
 
-    def __aiter__(self) -> "SimStream":
+    def __aiter__(self) -> SimStream:
         return self
 
     async def __anext__(self) -> object:

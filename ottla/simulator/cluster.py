@@ -50,7 +50,7 @@ class StillRunningError(AssertionError):
 class SimNode:
     """One node, across all runs of its process."""
 
-    def __init__(self, cluster: "SimCluster", node_id: int) -> None:
+    def __init__(self, cluster: SimCluster, node_id: int) -> None:
         self.node_id = node_id
         self.disk = SimDisk(cluster.stream(f"disk {node_id}"), sync_seconds=cluster.sync_seconds)
         self.broker: Broker | None = None

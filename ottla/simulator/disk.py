@@ -11,7 +11,6 @@ import asyncio
 import errno
 import random
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from ottla.records.buffer import Buffer
 from ottla.simulator.disk_nodes import FileNode, Folder
@@ -19,13 +18,11 @@ from ottla.storage.disk import DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.work_steps import Steps, run_steps_in_turn
 
-T = TypeVar("T")
-
 
 class SimFile:
     """A file handle. It is invalid after a crash."""
 
-    def __init__(self, disk: "SimDisk", path: str, node: FileNode) -> None:
+    def __init__(self, disk: SimDisk, path: str, node: FileNode) -> None:
         self._disk = disk
         self._path = path
         self.node = node
@@ -84,7 +81,7 @@ class SimFile:
 class SimLock:
     """A held lock."""
 
-    def __init__(self, disk: "SimDisk", path: str) -> None:
+    def __init__(self, disk: SimDisk, path: str) -> None:
         self._disk = disk
         self._path = path
 
@@ -303,18 +300,18 @@ class SimDisk:
         for ancestor, names in folder.path_marks():
             ancestor.saved(names)
 
-    async def work(self, job: Callable[[], T]) -> T:
+    async def work[T](self, job: Callable[[], T]) -> T:
         """Run a job on the event loop instead of a thread, so that equal seeds give equal runs."""
         return job()
 
-    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:  # noqa: ARG002
+    async def read_in_thread[T](self, file: DiskFile, job: Callable[[], T]) -> T:  # noqa: ARG002
         """Run a job on the event loop, in the middle of `read_seconds`."""
         await asyncio.sleep(self.read_seconds / 2)
         result = job()
         await asyncio.sleep(self.read_seconds / 2)
         return result
 
-    async def in_background(
+    async def in_background[T](
         self,
         steps: Steps[T],
         is_valid: Callable[[], bool],

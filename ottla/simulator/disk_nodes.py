@@ -15,7 +15,7 @@ Op = bytes | int
 class FileNode:
     """The inode of a file."""
 
-    def __init__(self, folder: "Folder") -> None:
+    def __init__(self, folder: Folder) -> None:
         self.folder = folder
         self.content = bytearray()
         self.evicted_bytes = 0
@@ -113,14 +113,14 @@ NameOp = tuple[str, str, "FileNode | Folder | None"]
 class Folder:
     """A directory inode."""
 
-    def __init__(self, parent: "Folder | None") -> None:
+    def __init__(self, parent: Folder | None) -> None:
         self.parent = parent
         self.entries: dict[str, FileNode | Folder] = {}
         self.durable: dict[str, FileNode | Folder] = {}
         self.pending: list[NameOp] = []
         self.settled_ops = 0
 
-    def link(self, name: str, node: "FileNode | Folder") -> None:
+    def link(self, name: str, node: FileNode | Folder) -> None:
         """Create or replace a name."""
         self._apply_operation(("link", name, node))
 
@@ -144,7 +144,7 @@ class Folder:
         self.settled_ops += count
         del self.pending[:count]
 
-    def path_marks(self) -> list[tuple["Folder", int]]:
+    def path_marks(self) -> list[tuple[Folder, int]]:
         """Return this directory and its ancestors, each with the number of changes made so far."""
         marks, folder = [], self
         while True:
@@ -162,7 +162,7 @@ class Folder:
         for _, node in sorted(self.entries.items()):
             node.crash(rng)
 
-    def find(self, path: str) -> "FileNode | Folder | None":
+    def find(self, path: str) -> FileNode | Folder | None:
         """Return the node at a path below this directory."""
         node: FileNode | Folder | None = self
         for name in filter(None, path.split("/")):
@@ -182,7 +182,7 @@ class Folder:
         return (node for _, node in self.walk(""))
 
 
-def _apply_name(entries: "dict[str, FileNode | Folder]", op: NameOp) -> None:
+def _apply_name(entries: dict[str, FileNode | Folder], op: NameOp) -> None:
     kind, name, node = op
     if kind.startswith("rename "):
         entries.pop(kind.removeprefix("rename "), None)

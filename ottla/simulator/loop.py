@@ -12,13 +12,11 @@ from collections import deque
 from collections.abc import Coroutine
 from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.common.clock import IS_SIMULATED
 from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.test_cluster.pausable_loop import PausableCallbacks
-
-T = TypeVar("T")
 
 RESOLUTION_S = 1e-9
 """Timers that are closer together fire in the same round."""
@@ -156,12 +154,12 @@ class SimLoop(asyncio.BaseEventLoop):
             if handle.function is not None:
                 try:
                     handle._context.run(handle.function, *handle.args)  # noqa: SLF001  # named as in asyncio's Handle
-                except (SystemExit, KeyboardInterrupt):
+                except SystemExit, KeyboardInterrupt:
                     raise
                 except BaseException as error:  # noqa: BLE001  # as asyncio does
                     message = f"Exception in callback {handle.function!r}"
                     self.call_exception_handler({"message": message, "exception": error})
-            # From Python 3.12, a task's traceback refers to this frame, which must not refer back to the task.
+            # A task's traceback refers to this frame, which must not refer back to the task.
             del handle
 
     def _jump_to_next_timer(self) -> None:
@@ -174,17 +172,17 @@ class SimLoop(asyncio.BaseEventLoop):
         if wait_s > 0:
             self._now_s += min(wait_s, MAX_JUMP_S)
 
-    def create_task(self, coro: Any, *, name: Any = None, context: Any = None) -> "asyncio.Task[Any]":
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
         """Create a task with a number."""
         self._task_count += 1
-        return _Task(self._task_count, coro, loop=self, name=name, context=context)
+        return _Task(self._task_count, coro, loop=self, **options)
 
     def run_in_executor(self, *_: Any) -> Any:  # type: ignore[override]
         """Raise AssertionError: a simulation has no threads. `run_in_cpu_thread` works without one."""
         raise AssertionError("the simulation cannot run a function in a thread")
 
 
-def simulate(work: Coroutine[Any, Any, T]) -> T:
+def simulate[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end on a new SimLoop. Also fails when a task left an unhandled exception."""
     loop, context = SimLoop(), copy_context()
     context.run(IS_SIMULATED.set, True)

@@ -56,7 +56,7 @@ class SimNetwork:
 
     @cached_property
     def loop(self) -> asyncio.AbstractEventLoop:
-        """The running loop. It is kept, because finding it costs CPython 3.11 a system call."""
+        """The running loop."""
         return asyncio.get_running_loop()
 
     @property
@@ -265,7 +265,7 @@ class SimPeerNetwork:
         for task in list(self._tasks):
             task.cancel()
 
-    def spawn(self, work: "asyncio.Future[None] | object") -> asyncio.Task[None]:
+    def spawn(self, work: asyncio.Future[None] | object) -> asyncio.Task[None]:
         """Start work that this node does for a peer. It runs in this node's context, so that it pauses with it."""
         assert not self.dead, "nothing would ever end this work"
         loop = asyncio.get_running_loop()
@@ -274,14 +274,14 @@ class SimPeerNetwork:
         self._track_task(task)
         return task
 
-    def _track_task(self, task: "asyncio.Task[None]") -> None:
+    def _track_task(self, task: asyncio.Task[None]) -> None:
         self._tasks[task] = None
         task.add_done_callback(self._forget)
 
-    def _forget(self, task: "asyncio.Task[None]") -> None:
+    def _forget(self, task: asyncio.Task[None]) -> None:
         del self._tasks[task]
 
-    async def answer(self, source: int, method: str, request: bytes, reply: "asyncio.Future[bytes]") -> None:
+    async def answer(self, source: int, method: str, request: bytes, reply: asyncio.Future[bytes]) -> None:
         """Answer one call."""
         assert self._service is not None
         try:
@@ -299,7 +299,7 @@ class SimPeerNetwork:
         await asyncio.sleep(delay_s)
         await self._service.call(source, method, request)
 
-    async def serve_stream(self, method: str, side: AcceptedStream, connection: "asyncio.Task[None]") -> None:
+    async def serve_stream(self, method: str, side: AcceptedStream, connection: asyncio.Task[None]) -> None:
         """Serve one stream."""
         assert self._service is not None
         try:
@@ -307,7 +307,7 @@ class SimPeerNetwork:
         finally:
             connection.cancel()
 
-    def _find(self, peer: Peer, method: str) -> "SimPeerNetwork":
+    def _find(self, peer: Peer, method: str) -> SimPeerNetwork:
         listener = self._network.listeners.get(peer.address)
         if listener is None or listener.dead:
             raise PeerGoneError(f"no node listens at {peer.address}")

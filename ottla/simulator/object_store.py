@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
 from math import inf
-from typing import TypeVar
 
 from ottla.cluster.object_storage.backups import garbage_collection, restore_points
 from ottla.cluster.object_storage.chains import chain_store, object_format
@@ -23,8 +22,6 @@ from ottla.object_store.store import (
     ThrottledError,
     TransientStoreError,
 )
-
-T = TypeVar("T")
 
 LATE_S = 10.0
 PACKET_BYTES, HEADER_BYTES = 16 << 10, 100
@@ -181,7 +178,7 @@ class SimObjectStores:
             await asyncio.sleep(self._rng.uniform(3, 15))
             self.roll_back(wall_ms() - self._rng.choice((500, 2000, 8000)))
 
-    async def request(self, node_id: int, method: str, object_url: str, effect: Callable[[], T], size: int = 0) -> T:
+    async def request[T](self, node_id: int, method: str, object_url: str, effect: Callable[[], T], size: int = 0) -> T:
         """Carry out a request that sends `size` bytes, or fail. Raises ObjectStoreError."""
         self.requests[method] += 1
         await self.uplink.transfer(size)

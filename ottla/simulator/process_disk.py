@@ -2,14 +2,11 @@
 
 import errno
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from ottla.records.buffer import Buffer
 from ottla.simulator.disk import SimDisk
 from ottla.storage.disk import Disk, DiskFile, DiskLock
 from ottla.storage.work_steps import Steps
-
-T = TypeVar("T")
 
 
 class ProcessDisk:
@@ -56,13 +53,13 @@ class ProcessDisk:
     async def remove(self, path: str) -> None:
         await self._alive().remove(path)
 
-    async def work(self, job: Callable[[], T]) -> T:
+    async def work[T](self, job: Callable[[], T]) -> T:
         return await self._alive().work(job)
 
-    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
+    async def read_in_thread[T](self, file: DiskFile, job: Callable[[], T]) -> T:
         return await self._alive().read_in_thread(file, job)
 
-    async def in_background(
+    async def in_background[T](
         self, steps: Steps[T], is_valid: Callable[[], bool], is_urgent: Callable[[], bool] = lambda: False
     ) -> T | None:
         return await self._alive().in_background(steps, is_valid, is_urgent)

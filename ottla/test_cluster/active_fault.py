@@ -1,16 +1,13 @@
 """Injects a fault for the duration of a block: `with cluster.kill(1):` or `async with cluster.kill(1):`."""
 
 import warnings
-from typing import Generic, TypeVar
 
 from ottla.test_cluster.faults import Fault
 from ottla.test_cluster.loop_thread import LoopThread
 from ottla.test_cluster.nodes import Nodes
 
-F = TypeVar("F", bound=Fault)
 
-
-class ActiveFault(Generic[F]):
+class ActiveFault[F: Fault]:
     """Keeps a fault active while a block runs.
 
     The fault has taken effect when the block begins, and the cluster has recovered when the block has ended. In a

@@ -7,7 +7,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import msgspec
 
@@ -19,8 +19,8 @@ from ottla.common.durations import Duration, seconds
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.key_partition import partition_for_key
-from ottla.test_cluster.active_fault import ActiveFault, F
-from ottla.test_cluster.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
+from ottla.test_cluster.active_fault import ActiveFault
+from ottla.test_cluster.faults import Cut, Fault, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow
 from ottla.test_cluster.interception import Interception, Reply
 from ottla.test_cluster.loop_thread import LoopThread
 from ottla.test_cluster.nodes import Nodes, PartitionInfo
@@ -31,7 +31,6 @@ from ottla.test_cluster.waiting import ConditionWait, TimedOutError, condition_s
 __tracebackhide__ = True
 """Makes pytest report the line of the test instead of a line in this module."""
 
-T = TypeVar("T")
 
 TIMEOUT_S, SEND_TIMEOUT_S = 10.0, 30.0
 NAME_MAX = 60
@@ -80,7 +79,7 @@ class Cluster:
     def __repr__(self) -> str:
         return f"<Cluster of nodes {', '.join(map(str, self.nodes))} at {self.kafka}>"
 
-    def named(self, name: str) -> "Cluster":
+    def named(self, name: str) -> Cluster:
         """Return the same cluster with another prefix for generated topic and group names.
 
         Args:
@@ -521,7 +520,7 @@ class Cluster:
 
     # Internals.
 
-    def _inject_fault(self, fault: F, what: str) -> ActiveFault[F]:
+    def _inject_fault[F: Fault](self, fault: F, what: str) -> ActiveFault[F]:
         return ActiveFault(self._thread, self._nodes, fault, what)
 
     def _require_nodes(self, nodes: Iterable[int]) -> list[int]:
@@ -557,7 +556,7 @@ class Cluster:
             )
         return state
 
-    def _observe(self, what: str, value: T) -> T:
+    def _observe[T](self, what: str, value: T) -> T:
         self._seen[what] = value
         return value
 

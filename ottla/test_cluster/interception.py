@@ -2,12 +2,10 @@
 
 from difflib import get_close_matches
 from enum import IntEnum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.api_keys import ApiKey
-
-E = TypeVar("E", bound=IntEnum)
 
 NOT_INTERCEPTABLE = (ApiKey.API_VERSIONS, ApiKey.ALTER_CLIENT_QUOTAS)
 
@@ -24,7 +22,7 @@ class Reply(NamedTuple):
     """Delays the normal response."""
 
     @classmethod
-    def of(cls, error: ErrorCode | str | int | None, delay_ms: float | None, drop: bool) -> "Reply":
+    def of(cls, error: ErrorCode | str | int | None, delay_ms: float | None, drop: bool) -> Reply:
         """Create a reply from exactly one of the options. Raises OttlaError when none or several are given."""
         if (error is not None) + (delay_ms is not None) + drop != 1:
             raise OttlaError("pass exactly one of error=..., delay_ms=... and drop=True")
@@ -77,7 +75,7 @@ class Interception:
         )
 
 
-def named(kind: type[E], name: str, what: str) -> E:
+def named[E: IntEnum](kind: type[E], name: str, what: str) -> E:
     """Return the member with this name, ignoring case and underscores. Raises OttlaError with the nearest name."""
     known = {_plain(member.name): member for member in kind}
     member = known.get(_plain(name))

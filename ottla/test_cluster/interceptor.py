@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, PollingClient
-from ottla.cluster.listeners.kafka.request import Client, RequestT, ResponseSlot, encode_response
+from ottla.cluster.listeners.kafka.request import Client, ResponseSlot, encode_response
 from ottla.cluster.listeners.kafka.responders import IdlePollResponder, ProduceResponder, RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.errors import ErrorCode
@@ -18,6 +18,7 @@ from ottla.wire.headers import RequestHeader, response_header
 from ottla.wire.messages.fetch import FetchRequest, FetchResponse
 from ottla.wire.messages.metadata import MetadataRequest, MetadataResponse
 from ottla.wire.messages.produce import ProduceRequest
+from ottla.wire.schema import Request
 
 
 class Interceptions:
@@ -187,6 +188,6 @@ def _refused(interception: Interception, error: ErrorCode, header: RequestHeader
     return encode_response(refusal(request, header.api_version, error), header)
 
 
-def _read(kind: type[RequestT], header: RequestHeader, frame: memoryview) -> RequestT:
+def _read[RequestT: Request](kind: type[RequestT], header: RequestHeader, frame: memoryview) -> RequestT:
     flexible = header.api_version >= kind.FLEXIBLE
     return decode(kind, header.api_version, flexible, frame[header.body_at :])

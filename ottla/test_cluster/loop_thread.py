@@ -5,12 +5,10 @@ import os
 import threading
 from collections.abc import Coroutine
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.client.errors import ForkedError
 from ottla.errors import ErrorCode, OttlaError
-
-T = TypeVar("T")
 
 
 class EndedError(OttlaError):
@@ -31,7 +29,7 @@ class LoopThread:
         self._thread = threading.Thread(target=self._run_loop, name=name, daemon=True)
         self._thread.start()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine and block this thread until it ends. Raises its errors, EndedError, ForkedError."""
         __tracebackhide__ = True
         future = self.submit(work)
@@ -45,7 +43,7 @@ class LoopThread:
             future.cancel()
             raise
 
-    async def run_beside(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_beside[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine and await it in another event loop, of asyncio or trio."""
         future = self.submit(work)
         try:
@@ -61,7 +59,7 @@ class LoopThread:
             return result
         return await asyncio.wrap_future(future)
 
-    def submit(self, work: Coroutine[Any, Any, T]) -> "Future[T]":
+    def submit[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Schedule a coroutine. Raises EndedError, ForkedError."""
         __tracebackhide__ = True
         try:

@@ -73,7 +73,7 @@ class Nodes(FaultTarget, Protocol):
     """Adds what a test needs to wait for the effect of a fault. An unsupported fault raises FaultUnavailableError."""
 
     @property
-    def links(self) -> "Links":
+    def links(self) -> Links:
         """Return the links between the nodes, which faults cut and delay."""
         ...
 

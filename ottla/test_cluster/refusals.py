@@ -6,7 +6,7 @@ field for it there, and otherwise at each topic, partition or group.
 
 from collections.abc import Iterator, Sequence
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -17,8 +17,6 @@ from ottla.wire.messages.alter_user_scram_credentials import AlterUserScramCrede
 from ottla.wire.messages.fetch import FetchResponse
 from ottla.wire.messages.metadata import MetadataResponse
 from ottla.wire.schema import Field, KafkaMessage, Request, Response
-
-M = TypeVar("M", bound=KafkaMessage)
 
 FETCH_SESSION_ERRORS = (
     ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
@@ -70,7 +68,9 @@ def _message(api: ApiKey, what: str) -> Any:
     return getattr(import_module(f"ottla.wire.messages.{api.name.lower()}"), spelled(api) + what)
 
 
-def _refused(kind: type[M], request: object, version: int, code: ErrorCode, *, by_part: bool = False) -> M:
+def _refused[M: KafkaMessage](
+    kind: type[M], request: object, version: int, code: ErrorCode, *, by_part: bool = False
+) -> M:
     """Build a response or a part of one, from the matching part of the request or its plain name or number."""
     fields = _fields_in_version(kind, version)
     values: dict[str, Any] = {}

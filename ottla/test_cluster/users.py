@@ -30,7 +30,7 @@ _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,99}")
 class ClusterUser:
     """A user of a test cluster: its login for each kind of client, and its rights."""
 
-    def __init__(self, login: UserLogin, folder: Path, users: "ClusterUsers") -> None:
+    def __init__(self, login: UserLogin, folder: Path, users: ClusterUsers) -> None:
         self.name = login.user
         self._login = login
         self._users = users

@@ -55,6 +55,6 @@ def condition_source(condition: Any) -> str:
         raise OttlaError(f"{condition!r} is a value, not a condition; write `lambda:` before it")
     try:
         lines, _ = inspect.getsourcelines(condition)
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return repr(condition)
     return " ".join(line.strip() for line in lines[:3])

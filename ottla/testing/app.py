@@ -1,7 +1,7 @@
 """`TestApp`, which tests an app without nodes and without waiting."""
 
 from collections.abc import Coroutine, Iterable
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from ottla.app.app import App
 from ottla.client.records import ConsumerRecord
@@ -11,8 +11,6 @@ from ottla.testing.running_apps import running_apps
 
 __tracebackhide__ = True
 """Tells pytest to show the failing line of the test, not this module."""
-
-T = TypeVar("T")
 
 
 class _OpenApp:
@@ -71,7 +69,7 @@ class TestApp(_OpenApp):
         """Stop the app. Raises the error that stopped it, if any."""
         self.run(self._apps.stop(self._app))
 
-    async def __aenter__(self) -> "AsyncTestApp":
+    async def __aenter__(self) -> AsyncTestApp:
         """Start the app. Raises an error if it cannot start."""
         cluster = await self._apps.thread.run_beside(self._apps.start(self._app))
         return AsyncTestApp(self._app, cluster)
@@ -80,7 +78,7 @@ class TestApp(_OpenApp):
         """Stop the app. Raises the error that stopped it, if any."""
         await self._apps.thread.run_beside(self._apps.stop(self._app))
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the event loop of the app and return its result.
 
         Args:
@@ -147,7 +145,7 @@ class TestApp(_OpenApp):
 class AsyncTestApp(_OpenApp):
     """`TestApp` with methods for coroutines, of asyncio or trio. The app has an event loop of its own."""
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the event loop of the app and return its result.
 
         Args:

@@ -16,7 +16,7 @@ CLIENTS = pytest.StashKey[list[Any]]()
 
 
 @contextmanager
-def client(item: pytest.Item, kind: str, cluster: "Cluster", **settings: Any) -> Iterator[Any]:
+def client(item: pytest.Item, kind: str, cluster: Cluster, **settings: Any) -> Iterator[Any]:
     """Return a client for a test: an asyncio client for a coroutine, which `enclose` starts, otherwise a blocking one.
 
     In a secure cluster it is logged in as the admin.

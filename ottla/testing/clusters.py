@@ -31,7 +31,7 @@ class ClusterOptions(NamedTuple):
     secure: bool = False
 
     @classmethod
-    def by(cls, config: pytest.Config) -> "ClusterOptions":
+    def by(cls, config: pytest.Config) -> ClusterOptions:
         """Read the options from the command line or pytest.ini. Invalid ones fail each test with a message."""
         nodes = config.getoption("ottla_nodes") or config.getini("ottla_nodes")
         if not str(nodes).isdigit() or not int(nodes):
@@ -91,7 +91,7 @@ class Clusters:
             embedded = self.make(**options._asdict())
             yield self._used(item, embedded, self._start(embedded, ending))
 
-    def make(self, *, nodes: int = 3, **settings: Any) -> "Embedded":
+    def make(self, *, nodes: int = 3, **settings: Any) -> Embedded:
         """Create a cluster without starting it; see `ottla.Embedded`. Raises FaultUnavailableError."""
         if self._bootstrap:
             raise self._no_own()
@@ -118,11 +118,11 @@ class Clusters:
     def _no_own(self) -> FaultUnavailableError:
         return FaultUnavailableError(f"this test needs its own cluster, but all tests use the one at {self._bootstrap}")
 
-    def _used(self, item: pytest.Item, embedded: "Embedded", cluster: Cluster) -> UsedCluster:
+    def _used(self, item: pytest.Item, embedded: Embedded, cluster: Cluster) -> UsedCluster:
         named = cluster.named(item.name)
         return UsedCluster(named, Report(embedded.journal, named))
 
-    def _start(self, cluster: "Embedded | ExternalCluster", ending: ExitStack) -> Cluster:
+    def _start(self, cluster: Embedded | ExternalCluster, ending: ExitStack) -> Cluster:
         """Start a cluster with its topics, until `ending`. Errors are shown without internal frames."""
         try:
             with ExitStack() as on_failure:

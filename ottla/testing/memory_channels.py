@@ -72,7 +72,7 @@ class MemoryChannel:
 
         return call
 
-    def stream_stream(self, path: str, **_: Any) -> Callable[[], "MemoryStream"]:
+    def stream_stream(self, path: str, **_: Any) -> Callable[[], MemoryStream]:
         """Return a callable for a method with a stream of requests and a stream of responses."""
         return partial(MemoryStream, self._channels, path.rpartition("/")[2])
 

@@ -150,7 +150,7 @@ class MemoryCluster:
         """Counts all changes, so that a test can detect activity."""
 
     @property
-    def logs(self) -> "MemoryCluster":
+    def logs(self) -> MemoryCluster:
         """Return this object, which also implements the logs."""
         return self
 
@@ -160,7 +160,7 @@ class MemoryCluster:
     async def close(self) -> None:
         """Do nothing, because there is no connection."""
 
-    async def join(self, group: str, topics: Sequence[str] | re.Pattern[str]) -> "MemoryMember":  # noqa: ARG002
+    async def join(self, group: str, topics: Sequence[str] | re.Pattern[str]) -> MemoryMember:  # noqa: ARG002
         """Create the group's only member."""
         self.members.append(MemoryMember(self, group))
         return self.members[-1]

@@ -51,7 +51,7 @@ def _external(config: pytest.Config) -> str:
 
 
 @pytest.fixture(scope="session")
-def _ottla_clusters(request: pytest.FixtureRequest) -> "Iterator[Clusters]":
+def _ottla_clusters(request: pytest.FixtureRequest) -> Iterator[Clusters]:
     from ottla.testing.clusters import ClusterOptions, Clusters
 
     clusters = Clusters(
@@ -62,7 +62,7 @@ def _ottla_clusters(request: pytest.FixtureRequest) -> "Iterator[Clusters]":
 
 
 @pytest.fixture
-def ottla_cluster(request: pytest.FixtureRequest, _ottla_clusters: "Clusters") -> "Iterator[Cluster]":
+def ottla_cluster(request: pytest.FixtureRequest, _ottla_clusters: Clusters) -> Iterator[Cluster]:
     """Provide a cluster of three real nodes, which the session shares. Topics and groups get names of this test."""
     from ottla.testing.clusters import USED
 
@@ -78,13 +78,13 @@ def ottla_cluster(request: pytest.FixtureRequest, _ottla_clusters: "Clusters") -
 
 
 @pytest.fixture(scope="session")
-def ottla_cluster_factory(_ottla_clusters: "Clusters") -> Any:
+def ottla_cluster_factory(_ottla_clusters: Clusters) -> Any:
     """Create more clusters, in fixtures of any scope: `with ottla_cluster_factory(nodes=5) as cluster:`."""
     return _ottla_clusters.make
 
 
 @pytest.fixture
-def ottla_producer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Iterator[Any]:
+def ottla_producer(request: pytest.FixtureRequest, ottla_cluster: Cluster) -> Iterator[Any]:
     """Provide a producer: `ottla.Producer` in a coroutine, otherwise `ottla.sync.Producer`."""
     from ottla.testing.clients import client
 
@@ -93,7 +93,7 @@ def ottla_producer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
 
 
 @pytest.fixture
-def ottla_consumer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Iterator[Any]:
+def ottla_consumer(request: pytest.FixtureRequest, ottla_cluster: Cluster) -> Iterator[Any]:
     """Provide a consumer with its own group: `ottla.Consumer` in a coroutine, otherwise `ottla.sync.Consumer`."""
     from ottla.testing.clients import client
 
@@ -103,7 +103,7 @@ def ottla_consumer(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> 
 
 
 @pytest.fixture
-def ottla_admin(request: pytest.FixtureRequest, ottla_cluster: "Cluster") -> Iterator[Any]:
+def ottla_admin(request: pytest.FixtureRequest, ottla_cluster: Cluster) -> Iterator[Any]:
     """Provide an admin client: `ottla.Admin` in a coroutine, otherwise `ottla.sync.Admin`."""
     from ottla.testing.clients import client
 
@@ -143,7 +143,7 @@ def pytest_runtest_makereport(
     return report
 
 
-def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None:
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Say why tests were skipped on Windows. pytest shows reasons only on request."""
     if clusters := sys.modules.get("ottla.testing.clusters"):
         reasons = (str(report.longrepr) for report in terminalreporter.stats.get("skipped", ()))

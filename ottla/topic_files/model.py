@@ -47,7 +47,7 @@ class TopicFile(Struct, frozen=True):
         """Return the file and the line of a value, for error messages."""
         return self.places.get((subject, key)) or self.places.get((subject, ""), "the file")
 
-    def with_max_replicas(self, replicas: int) -> "TopicFile":
+    def with_max_replicas(self, replicas: int) -> TopicFile:
         """Return the file for a smaller cluster: no topic has, or waits for, more replicas than these."""
         topics = {
             name: {

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ottla.common.text_files import parse_toml
 from ottla.errors import OttlaError
@@ -16,8 +16,6 @@ from ottla.kraft.metadata.records import QuotaEntity
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, check_collision, check_new_name, collision_keys
 from ottla.topic_files import syntax
 from ottla.topic_files.model import PARTITIONS, REPLICAS, Subject, TopicFile, TopicFileError, effective_acl
-
-T = TypeVar("T")
 
 REPLICAS_MAX = 2**15 - 1
 _SECTIONS = ("topics", "acls", "quotas")
@@ -39,7 +37,7 @@ class _Table(NamedTuple):
     places: Mapping[str, str]
     """The place of each key, and of the header under the key ""."""
 
-    def get(self, key: str, kind: type[T]) -> T:
+    def get[T](self, key: str, kind: type[T]) -> T:
         if key not in self.values:
             raise TopicFileError([f"the key {key} is missing"])
         if not isinstance(value := self.values[key], kind):

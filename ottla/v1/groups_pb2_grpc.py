@@ -5,7 +5,7 @@ import warnings
 
 from ottla.v1 import groups_pb2 as ottla_dot_v1_dot_groups__pb2
 
-GRPC_GENERATED_VERSION = '1.73.0'
+GRPC_GENERATED_VERSION = '1.75.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 

@@ -7,7 +7,7 @@ are skipped, as KIP-482 requires.
 import struct
 from collections.abc import Callable
 from functools import cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from uuid import UUID
 
 from ottla.wire.errors import WireError
@@ -24,7 +24,6 @@ from ottla.wire.schema import Field, KafkaMessage
 
 Reader = Callable[[memoryview, int], tuple[Any, int]]
 Writer = Callable[[bytearray, Any], None]
-M = TypeVar("M", bound=KafkaMessage)
 
 _FIXED = {
     "int8": struct.Struct(">b"),
@@ -39,14 +38,14 @@ _FIXED = {
 _NO_UUID = bytes(16)
 
 
-def decode(message: type[M], version: int, flexible: bool, data: memoryview) -> M:
+def decode[M: KafkaMessage](message: type[M], version: int, flexible: bool, data: memoryview) -> M:
     """Decode the message at the start of `data`. Raises WireError.
 
     Bytes after it are ignored, as in Kafka: librdkafka 2.16 sends three extra bytes when it requests all topics.
     """
     try:
         decoded, _ = reader_of(message, version, flexible)(data, 0)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise WireError(f"{message.__name__} v{version} is cut off after {len(data)} bytes") from None
     assert isinstance(decoded, message)
     return decoded
@@ -56,7 +55,7 @@ class _Encoded(bytes):
     """An encoded item of an array."""
 
 
-def encoded(part: M, version: int, flexible: bool) -> M:
+def encoded[M: KafkaMessage](part: M, version: int, flexible: bool) -> M:
     """Encode an item of an array. The result can be used repeatedly in messages of that version, but its fields cannot
     be read.
     """

@@ -5,7 +5,7 @@ fields. Source: Kafka's clients/src/main/resources/common/message/ConsumerProtoc
 """
 
 import struct
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 from ottla.wire.codec import reader_of, writer_of
 from ottla.wire.errors import WireError
@@ -14,8 +14,6 @@ from ottla.wire.schema import Field, KafkaMessage
 PROTOCOL_TYPE = "consumer"
 VERSION = 3
 _VERSION = struct.Struct(">h")
-
-M = TypeVar("M", bound=KafkaMessage)
 
 
 class SubscribedPartitions(KafkaMessage):
@@ -79,7 +77,7 @@ def write(message: KafkaMessage, version: int) -> bytes:
     return bytes(out)
 
 
-def read(kind: type[M], data: bytes) -> M:
+def read[M: KafkaMessage](kind: type[M], data: bytes) -> M:
     """Decode one of these messages. Raises WireError."""
     version = version_of(data)
     try:

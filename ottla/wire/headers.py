@@ -40,7 +40,7 @@ def decode_request_header(frame: memoryview, *, flexible: bool) -> RequestHeader
         if flexible:
             position = skip_tagged(frame, position)
         name = "" if client is None else decode_string(client)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise WireError("a request header is cut off") from None
     return RequestHeader(key, version, correlation_id, name, position)
 

@@ -73,7 +73,7 @@ def decode_produce(data: memoryview, version: int) -> ProduceRequest:
     """Decode a Produce request. Raises WireError."""
     try:
         return _decode(data, version >= FLEXIBLE)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise WireError(f"Produce v{version} is cut off after {len(data)} bytes") from None
 
 

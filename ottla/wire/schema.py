@@ -28,7 +28,7 @@ class Field(NamedTuple):
     """Its number if it is a tagged field, else -1."""
     array: bool = False
     """Whether it is a list of `kind`."""
-    item: "type[KafkaMessage] | None" = None
+    item: type[KafkaMessage] | None = None
     """The class of a struct."""
 
 

@@ -12,7 +12,7 @@ The log is not locked: if it is truncated, closed, or segments are deleted, the 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.errors import OttlaError
 from ottla.records.transactions import AbortedBatches
@@ -27,8 +27,6 @@ from ottla.storage.log_maintenance import LogMaintenance
 from ottla.storage.log_state import LogState
 from ottla.storage.segment import Segment
 from ottla.storage.work_steps import Steps
-
-T = TypeVar("T")
 
 
 class CompactionResult(NamedTuple):
@@ -220,7 +218,7 @@ class _Run:
             and set(self._remaining).issubset(log.segments)
         )
 
-    async def _run_in_background(self, steps: Steps[T]) -> T:
+    async def _run_in_background[T](self, steps: Steps[T]) -> T:
         """Run steps in the background. Returns the result if the log has not changed in the meantime."""
         result = await self._log.disk.in_background(steps, self._is_valid, self._limits.is_urgent)
         if result is None or not self._is_valid():

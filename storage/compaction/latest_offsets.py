@@ -17,7 +17,7 @@ RECORDS_PER_STEP = 64
 """The number of records processed in one step, which takes a fraction of a millisecond."""
 
 
-def _zeros(count: int) -> "memoryview[int]":
+def _zeros(count: int) -> memoryview[int]:
     """Return 64-bit zeros. The system allocates each page only when it is written, so a few keys take little memory."""
     return memoryview(bytearray(8 * count)).cast("q")
 
@@ -67,7 +67,7 @@ class LatestOffsets:
         """Skip an unreadable or aborted batch: it supersedes nothing."""
         self.end_offset = header.next_offset
 
-    def _put(self, entries: "array[int]") -> Steps[None]:
+    def _put(self, entries: array[int]) -> Steps[None]:
         numbers = iter(entries)
         triples = zip(numbers, numbers, numbers, strict=True)
         for count, (first, second, offset) in enumerate(triples, 1):

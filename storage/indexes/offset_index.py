@@ -69,7 +69,7 @@ class OffsetIndex:
         self._crcs.append(crc)
         self._sums.append(crc_sum & CRC_MASK)
 
-    def copy(self) -> "OffsetIndex":
+    def copy(self) -> OffsetIndex:
         """Return a copy that a thread can use while this index changes."""
         return self.entries_from(self.base_offset)
 
@@ -143,7 +143,7 @@ class OffsetIndex:
         """Encode the CRCs of the entries, and then their sums."""
         return big_endian(self._crcs + self._sums).tobytes()
 
-    def entries_from(self, offset: int) -> "OffsetIndex":
+    def entries_from(self, offset: int) -> OffsetIndex:
         """Return a copy of the entries of the batches that begin at or after `offset`."""
         index, first = OffsetIndex(self.base_offset), bisect_left(self._offsets, offset - self.base_offset)
         index._offsets, index._positions = self._offsets[first:], self._positions[first:]
@@ -151,7 +151,7 @@ class OffsetIndex:
         return index
 
     @classmethod
-    def decode(cls, base_offset: int, data: bytes, segment_bytes: int, crcs: bytes | None = None) -> "OffsetIndex":
+    def decode(cls, base_offset: int, data: bytes, segment_bytes: int, crcs: bytes | None = None) -> OffsetIndex:
         """Decode an index. Raises UnreadableFileError if it can't belong to a segment of this size."""
         if len(data) % ENTRY_BYTES:
             raise UnreadableFileError(f"offset index of {len(data)} bytes has an incomplete entry")
@@ -167,13 +167,13 @@ class OffsetIndex:
         return index
 
 
-def big_endian(column: "array[int]") -> "array[int]":
+def big_endian(column: array[int]) -> array[int]:
     """Convert numbers to or from big-endian, in place."""
     if sys.byteorder == "little":
         column.byteswap()
     return column
 
 
-def is_increasing(column: "array[int]") -> bool:
+def is_increasing(column: array[int]) -> bool:
     """Return whether each number is larger than the one before it."""
-    return all(map(lt, column, column[1:]))
+    return all(map(lt, column, column[1:], strict=False))

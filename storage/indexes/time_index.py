@@ -50,7 +50,7 @@ class TimeIndex:
             self._timestamps.append(timestamp_ms)
             self._offsets.append(relative)
 
-    def copy(self) -> "TimeIndex":
+    def copy(self) -> TimeIndex:
         """Return a copy."""
         index = TimeIndex(self.base_offset)
         index._timestamps, index._offsets = self._timestamps[:], self._offsets[:]
@@ -80,7 +80,7 @@ class TimeIndex:
         return words.tobytes()
 
     @classmethod
-    def decode(cls, base_offset: int, data: bytes) -> "TimeIndex":
+    def decode(cls, base_offset: int, data: bytes) -> TimeIndex:
         """Decode an index. Raises UnreadableFileError if the data can't be an index."""
         if len(data) % ENTRY_BYTES:
             raise UnreadableFileError(f"time index of {len(data)} bytes has an incomplete entry")

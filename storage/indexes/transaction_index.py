@@ -86,7 +86,7 @@ class TransactionIndex(msgspec.Struct, array_like=True):
             AbortedTransaction(producer_id, first, marker) for (producer_id, marker), first in first_offsets.items()
         ]
 
-    def truncated(self, end: int, open_transactions: Mapping[int, int]) -> "TransactionIndex":
+    def truncated(self, end: int, open_transactions: Mapping[int, int]) -> TransactionIndex:
         """Return the index of the batches before `end`, given the transactions that are open there."""
         return TransactionIndex(
             dict(open_transactions),

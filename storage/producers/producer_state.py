@@ -240,7 +240,7 @@ class ProducerStates:
                 entry.last_append_ms += by_ms
         self.requests.correct_times(first_ms, last_ms, by_ms)
 
-    def before(self, offset: int) -> "ProducerStates":
+    def before(self, offset: int) -> ProducerStates:
         """Return the state that a copy of the log needs if it begins at `offset`. After its batches, the copy has the
         same state as this log.
         """
@@ -255,20 +255,20 @@ class ProducerStates:
         copy.requests = self.requests.before(offset)
         return copy
 
-    def without_requests(self) -> "ProducerStates":
+    def without_requests(self) -> ProducerStates:
         """Return a view of the producers and their transactions. It shares them with this object."""
         view = ProducerStates()
         view._entries, view.transactions = self._entries, self.transactions
         return view
 
-    def rewound(self, offset: int, producers: "ProducerStates") -> "ProducerStates":
+    def rewound(self, offset: int, producers: ProducerStates) -> ProducerStates:
         """Return the state as of an earlier offset: `producers` as they were there, and the requests before it."""
         state = ProducerStates()
         state._entries, state.requests = dict(producers), self.requests.before(offset)
         state.transactions, state.skipped = producers.transactions, producers.skipped
         return state
 
-    def fork(self, producer_ids: set[int]) -> "ProducerStates":
+    def fork(self, producer_ids: set[int]) -> ProducerStates:
         """Return a copy of these producers, on which several batches can be tried."""
         copy = ProducerStates()
         copy._rejected_producers = self._rejected_producers
@@ -304,7 +304,7 @@ class ProducerStates:
         return b"".join((begin, *map(msgspec.msgpack.encode, rows), self.requests.encode()))
 
     @classmethod
-    def decode(cls, data: bytes) -> "ProducerStates":
+    def decode(cls, data: bytes) -> ProducerStates:
         """Decode a snapshot whose integrity was checked. Raises UnknownFormatError, msgspec.DecodeError."""
         if len(data) > 1:
             formats.PRODUCER_STATE.check(data[1], "a snapshot of producers")

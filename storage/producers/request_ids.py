@@ -135,7 +135,7 @@ class RequestTable:
         while self._blocks and len(self) - len(self._blocks[0]) >= limit:
             self._blocks.popleft()
 
-    def before(self, offset: int) -> "RequestTable":
+    def before(self, offset: int) -> RequestTable:
         """Return the requests that end before an offset. Only the block that spans the offset is decoded."""
         copy = RequestTable()
         spanning = []

@@ -47,7 +47,7 @@ class ShareGroup(Group):
     def _await_setting(self, node: tuple[str, int], key: str, value: str) -> None:
         self.target.until(lambda: shown(self.target, GROUP, self.name, key, node=node)[1][0][1] == value)
 
-    def started(self) -> "ShareGroup":
+    def started(self) -> ShareGroup:
         """Create the group at the first record of partition 0. A ShareFetch then needs no heartbeat."""
         self.target.until(lambda: self.reset(0) == ["NONE", [[0, "NONE"]]])
         return self

@@ -6,7 +6,7 @@ import struct
 import time
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from ottla.errors import ErrorCode
@@ -19,7 +19,6 @@ from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, 
 from ottla.wire.schema import Request
 from tests.support.timeouts import LIMIT_S
 
-T = TypeVar("T")
 LENGTH = struct.Struct(">i")
 HEAD = struct.Struct(">hhih")
 CLIENT = b"oracle"
@@ -62,7 +61,7 @@ class Target:
             connection.sendall(LENGTH.pack(len(data)) + data)
             (size,) = LENGTH.unpack(_receive(connection, LENGTH.size))
             return _receive(connection, size)
-        except (ConnectionError, ClosedError):
+        except ConnectionError, ClosedError:
             connection.close()
             del self._connections[where]
             raise ClosedError(CLOSED) from None
@@ -184,7 +183,7 @@ def code(number: int) -> str:
         return str(number)
 
 
-def closed_or(ask: Callable[[], T]) -> T | str:
+def closed_or[T](ask: Callable[[], T]) -> T | str:
     """Return the response or the disconnect."""
     try:
         return ask()

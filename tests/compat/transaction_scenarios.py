@@ -213,7 +213,11 @@ def members(target: Target, version: int) -> Any:
 
     def ask(group: Group, member: str, generation: int, instance: str | None = None) -> Any:
         producer.add_offsets(group)
-        fields: dict[str, Any] = {"member_id": member, "generation_id": generation, "group_instance_id": instance}
+        fields: dict[str, Any] = {
+            "member_id": member,
+            "generation_id_or_member_epoch": generation,
+            "group_instance_id": instance,
+        }
         return producer.commit_offset(group, new.topic, version=version, **fields)
 
     return {

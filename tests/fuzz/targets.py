@@ -61,13 +61,13 @@ BY_HAND = (ApiKey.PRODUCE, ApiKey.FETCH, ApiKey.API_VERSIONS)
 
 
 @cache
-def kinds() -> list[tuple[type[Request] | type[Response], int]]:
+def kinds() -> list[tuple[type[Request | Response], int]]:
     """Every message in every version."""
     return list(messages())
 
 
 class _Read(NamedTuple):
-    kind: type[Request] | type[Response]
+    kind: type[Request | Response]
     version: int
     found: Request | Response
 
@@ -109,7 +109,7 @@ def oracle(data: bytes) -> None:
             assert theirs in (None, ours), f"{read.kind.__name__} v{read.version}: {theirs!r}, not {ours!r}"
 
 
-def _rewritten_by_kio(kind: type[Request] | type[Response], version: int, data: bytes) -> bytes | None:
+def _rewritten_by_kio(kind: type[Request | Response], version: int, data: bytes) -> bytes | None:
     entity = kio_entity(kind, version)
     out = io.BytesIO()
     try:
@@ -159,7 +159,7 @@ def group_record(data: bytes) -> None:
         key, value = data[1 : 1 + size], data[1 + size :]
         try:
             found = decode_record(key, value or None)
-        except (DamagedGroupRecordError, UnknownFormatError):
+        except DamagedGroupRecordError, UnknownFormatError:
             return
         if found is not None and found.value is not None:
             encode_value(found.value)

@@ -58,7 +58,7 @@ class Member:
         return {each.partition for each in self.consumer.assignment}
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator["Member"]:
+    async def running(self) -> AsyncIterator[Member]:
         """Poll in the background."""
         async with self.consumer, asyncio.TaskGroup() as tasks:
             await self.consumer.subscribe(self._topics, listener=self)

@@ -66,7 +66,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 
 @asynccontextmanager
-async def process(program: str, bootstrap: str, group: str) -> AsyncIterator["subprocess.Popen[str]"]:
+async def process(program: str, bootstrap: str, group: str) -> AsyncIterator[subprocess.Popen[str]]:
     """A member as a process of its own."""
     made = await asyncio.to_thread(
         subprocess.Popen, [sys.executable, "-c", program, bootstrap, group], stdout=subprocess.PIPE, text=True
@@ -80,7 +80,7 @@ async def process(program: str, bootstrap: str, group: str) -> AsyncIterator["su
         made.stdout.close()
 
 
-async def has(member: "subprocess.Popen[str]", count: int) -> None:
+async def has(member: subprocess.Popen[str], count: int) -> None:
     """Wait until the member has `count` partitions."""
     assert member.stdout is not None
     line = ""

@@ -143,7 +143,7 @@ async def _ask(address: str, request: KafkaMessage, version: int, wait_s: float)
         writer.write(HEAD.pack(size, request.API_KEY, version, 7, 1, b"n") + body)
         async with asyncio.timeout(wait_s):
             return len(await reader.read(4)) == 4
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         return False
     finally:
         writer.close()

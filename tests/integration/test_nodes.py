@@ -29,7 +29,7 @@ from tests.integration.load import full_isr
 from tests.support.timeouts import LIMIT_S
 
 
-def _server(*words: str, env: dict[str, str] | None = None) -> "subprocess.CompletedProcess[str]":
+def _server(*words: str, env: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
     """`ottla server` that is expected to end by itself."""
     return subprocess.run(
         [sys.executable, "-m", "ottla", "server", *words],
@@ -296,7 +296,7 @@ def test_a_starting_node_reports_no_topic_as_missing(own_cluster: LocalCluster) 
             target = Target(str(node.kafka), "starts")
             try:
                 (topic,) = target.metadata("t").topics
-            except (OSError, ClosedError):
+            except OSError, ClosedError:
                 continue
             finally:
                 target.close()

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 import pytest
 
@@ -13,15 +12,13 @@ from ottla.kraft.metadata.requests import AllocateProducerIds, CreateTopics, New
 from ottla.simulator.cluster import SimCluster, until
 from ottla.simulator.disk import SimDisk
 
-T = TypeVar("T")
-
 
 @pytest.fixture(autouse=True)
 def threads_that_take_their_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Delay the results of all threads."""
     work = SimDisk.work
 
-    async def slowly(self: SimDisk, job: Callable[[], T]) -> T:
+    async def slowly[T](self: SimDisk, job: Callable[[], T]) -> T:
         try:
             return await work(self, job)
         finally:

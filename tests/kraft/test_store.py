@@ -79,7 +79,7 @@ async def _crash_once(
     try:
         await work(store)
         done = True
-    except (CrashError, OttlaError):
+    except CrashError, OttlaError:
         done = False
     disk.on_step = None
     disk.crash()
@@ -399,7 +399,7 @@ async def test_random_writes_with_power_failures_match_a_list(seed: int) -> None
         try:
             await store.persist(_persist(*new, cut=cut, state=HardState(term, None), sequence=sequence))
             log = candidate
-        except (CrashError, OttlaError):
+        except CrashError, OttlaError:
             disk.on_step = None
             disk.crash()
             store = await RaftStore.open(disk, segment_bytes=600)

@@ -266,7 +266,7 @@ def _applied(mutant: Mutant, tree: Path) -> Iterator[None]:
         compiled.unlink(missing_ok=True)
 
 
-def _pytest(tree: Path, tests: Sequence[str], limit_s: int, *more: str) -> "subprocess.CompletedProcess[str]":
+def _pytest(tree: Path, tests: Sequence[str], limit_s: int, *more: str) -> subprocess.CompletedProcess[str]:
     flags = ["-q", "-rfEs", "-p", "no:cacheprovider", "--timeout", str(TEST_S), *more]
     return subprocess.run(
         [sys.executable, "-m", "pytest", *flags, *tests],

@@ -4,7 +4,6 @@ import asyncio
 import itertools
 import random
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from ottla.client.channels import CHANNELS
 from ottla.client.randomness import SEEDS
@@ -27,10 +26,8 @@ CREATE_LIMIT_S = 300.0
 CALL_S = 2.0
 RECOVERY_S = 60.0
 
-T = TypeVar("T")
 
-
-async def call(
+async def call[T](
     cluster: SimCluster, rng: random.Random, broker: Broker, work: Awaitable[T], limit_s: float = CALL_S
 ) -> T:
     """Call a broker as a client does: with latency both ways, a timeout, and no response from a dead node."""
@@ -68,7 +65,7 @@ async def create_topic(cluster: SimCluster, rng: random.Random, partitions: int,
                 reply = await call(
                     cluster, rng, broker, broker.admin.change(ANYBODY, CreateTopics(topics=(topic,)), 1.0)
                 )
-            except (OttlaError, TimeoutError):
+            except OttlaError, TimeoutError:
                 continue
             assert isinstance(reply, TopicsCreated)
             refusal = reply.topics[0].refusal

@@ -155,7 +155,7 @@ async def keep_committing(cluster: SimCluster, group: str, limit_s: float, stop:
             offset += 1
             await call(cluster, rng, broker, commit(broker, group, {0: offset}), limit_s)
             acknowledged = offset
-        except (OttlaError, TimeoutError):
+        except OttlaError, TimeoutError:
             pass
         await asyncio.sleep(rng.uniform(0.005, 0.05))
     return acknowledged
@@ -215,7 +215,7 @@ async def create_offsets_topic(cluster: SimCluster) -> None:
             work: Awaitable[object] = broker.admin.change(ANYBODY, request, 1.0)
             try:
                 await call(cluster, cluster.rng, broker, work)
-            except (OttlaError, TimeoutError):
+            except OttlaError, TimeoutError:
                 continue
         await asyncio.sleep(0.1)
 

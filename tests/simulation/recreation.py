@@ -64,7 +64,7 @@ async def _ask(cluster: SimCluster, rng: random.Random, request: ControllerReque
             broker = rng.choice(brokers)
             try:
                 await call(cluster, rng, broker, broker.admin.change(ANYBODY, request, 1.0))
-            except (OttlaError, TimeoutError):
+            except OttlaError, TimeoutError:
                 pass
             else:
                 if done(broker):
@@ -88,7 +88,7 @@ async def _produce(cluster: SimCluster, lives: Lives, number: int, stop: asyncio
         count += 1
         try:
             await call(cluster, rng, broker, _send(cluster, broker, lives, f"{number}/{count}"))
-        except (OttlaError, TimeoutError):
+        except OttlaError, TimeoutError:
             continue
 
 

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import TypeVar
 
 import pytest
 import structlog
@@ -17,7 +16,6 @@ from ottla.storage import log_checkpoint
 from tests.simulation.brokers import TOPIC, create_topic, leader_of, produce_once, until_in_sync
 from tests.support.seeds import seeds
 
-T = TypeVar("T")
 PARTITIONS = 4
 RECORDS = 60
 
@@ -80,7 +78,7 @@ async def test_a_long_start_logs_its_progress_and_then_takes_a_checkpoint(monkey
     await node.kill()
     assert log_checkpoint.load(node.disk, folder) is None
 
-    async def slow_work(job: Callable[[], T]) -> T:
+    async def slow_work[T](job: Callable[[], T]) -> T:
         result = job()
         await asyncio.sleep(1.5 * PROGRESS_EVERY_S)
         return result

@@ -36,7 +36,7 @@ class Revocations:
             assert broker is not None
             try:
                 await call(self.cluster, self.rng, broker, broker.acls.create_acls(THIS_BROKER, [acl], 1.0))
-            except (OttlaError, TimeoutError):
+            except OttlaError, TimeoutError:
                 await asyncio.sleep(0.05)
             else:
                 return

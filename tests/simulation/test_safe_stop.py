@@ -45,7 +45,7 @@ def smallest_isr(cluster: SimCluster) -> int:
     return min(len(partition.isr) for _, _, partition in image.partitions())
 
 
-def signal(cluster: SimCluster, node_id: int, timeout_s: float = HOUR_S) -> "asyncio.Task[None]":
+def signal(cluster: SimCluster, node_id: int, timeout_s: float = HOUR_S) -> asyncio.Task[None]:
     return asyncio.create_task(cluster.node(node_id).leave(timeout_s))
 
 
@@ -60,7 +60,7 @@ def replicas_without_controller(cluster: SimCluster) -> tuple[int, ...]:
     return next(replicas for replicas in assignments if controller_id(cluster) not in replicas)
 
 
-async def duration_s(*stops: "asyncio.Task[None]") -> float:
+async def duration_s(*stops: asyncio.Task[None]) -> float:
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     await asyncio.gather(*stops)

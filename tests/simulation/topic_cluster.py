@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ottla.cluster.event_loop.retry import retry_with_backoff
 from ottla.cluster.groups.offsets import OffsetPartition
@@ -33,11 +33,10 @@ from tests.support.callers import ANYBODY
 if TYPE_CHECKING:
     from tests.simulation.transactions.clients import RawProducer
 
-T = TypeVar("T")
 LIMIT_S = 30.0
 
 
-async def retried(request: Callable[[], Awaitable[T]]) -> T:
+async def retried[T](request: Callable[[], Awaitable[T]]) -> T:
     """Repeat a request after retriable errors, as every client does."""
     return await retry_with_backoff(lambda _: request(), LIMIT_S)
 
@@ -171,7 +170,7 @@ class TopicCluster(SimCluster):
         await until(is_stable, LIMIT_S, "the end of all transactions")
 
     async def commit_offset(
-        self, offset: int, producer: "RawProducer | None" = None, generation: int = -1, retention_ms: int = -1
+        self, offset: int, producer: RawProducer | None = None, generation: int = -1, retention_ms: int = -1
     ) -> int:
         """Commit an offset of group g, and return the error code."""
         await self.offset()

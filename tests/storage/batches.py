@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.records.batch import iter_validated
 from ottla.records.compression import Compression
@@ -10,7 +10,6 @@ from ottla.records.record import BatchBuilder, decode_batch
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.partition_log import PartitionLog
 
-T = TypeVar("T")
 NOW_MS = 1_700_000_000_000
 
 
@@ -39,7 +38,7 @@ def batch(
     )
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on a new event loop."""
     return asyncio.run(coroutine)
 

@@ -289,7 +289,7 @@ class LogMachine(RuleBasedStateMachine):
             self.loop.close()
 
 
-async def _wait(task: "asyncio.Task[None]") -> None:
+async def _wait(task: asyncio.Task[None]) -> None:
     await task
 
 

@@ -194,7 +194,7 @@ def test_the_state_can_be_computed_from_the_log(steps: list[tuple[int, int, int,
         try:
             if log.append(sent) is None:
                 appended.append((sent, at))
-        except (OutOfOrderSequenceError, InvalidProducerEpochError):
+        except OutOfOrderSequenceError, InvalidProducerEpochError:
             pass
     rebuilt = ProducerStates()
     for index, (sent, at) in enumerate(appended):

@@ -5,7 +5,6 @@ import os
 import random
 import threading
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import pytest
 
@@ -20,7 +19,6 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps, run_steps_in_turn
 from tests.storage.batches import NOW_MS, batch, run
 
-T = TypeVar("T")
 STEPS = 4
 BATCHES = STEPS * BATCHES_PER_STEP
 
@@ -37,7 +35,7 @@ def log() -> PartitionLog:
     return made
 
 
-async def _among_others(work: Awaitable[T], meanwhile: Callable[[int], None]) -> T:
+async def _among_others[T](work: Awaitable[T], meanwhile: Callable[[int], None]) -> T:
     """Await the work. Whenever it pauses, call `meanwhile` with 1, 2, ..."""
     done = asyncio.Event()
 

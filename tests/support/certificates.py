@@ -18,7 +18,7 @@ def new_certificates(folder: Path, cluster: str = "", now: datetime | None = Non
 
 
 def client_context(ca: Path, own: Path | None = None) -> ssl.SSLContext:
-    """Trust a CA, with all checks of Python 3.13, and present the certificate in `own`."""
+    """Trust a CA, with all of Python's default checks, and present the certificate in `own`."""
     context = ssl.create_default_context(cafile=ca)
     context.verify_flags |= ssl.VERIFY_X509_STRICT
     if own is not None:

@@ -48,5 +48,5 @@ async def running_server(new_server: ServerFactory, methods: Mapping[str, Any]) 
     finally:
         await running.server.stop(None)
         for channel in running.channels:
-            # grpcio 1.73 hangs if its last channel is freed while the events of hundreds of calls are unread.
+            # An old grpcio hangs if its last channel is freed while the events of hundreds of calls are unread.
             await channel.close(grace=LIMIT_S)

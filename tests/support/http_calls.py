@@ -57,14 +57,14 @@ class Publisher:
 class Client:
     """One connection, which ends with its test."""
 
-    made: ClassVar[list["Client"]] = []
+    made: ClassVar[list[Client]] = []
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
         self.writer = writer
 
     @classmethod
-    async def to(cls, port: int) -> "Client":
+    async def to(cls, port: int) -> Client:
         cls.made.append(cls(*await asyncio.open_connection("127.0.0.1", port)))
         return cls.made[-1]
 

@@ -4,18 +4,15 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import count
 from types import SimpleNamespace
-from typing import TypeVar
 from unittest.mock import patch
 
 from ottla.cluster.event_loop import yield_budget
-
-T = TypeVar("T")
 
 CLOCK_STEP_S = 10e-6
 THREAD_ITERATIONS = 10
 
 
-async def count_iterations(work: Awaitable[T]) -> tuple[T, int]:
+async def count_iterations[T](work: Awaitable[T]) -> tuple[T, int]:
     """Return the result of the work, and the number of iterations in which other tasks could run meanwhile.
 
     The clock of `YieldBudget` advances by CLOCK_STEP_S whenever it is read, and a call in a thread takes

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import Mock
 
 from ottla.cluster.client_traffic import ClientTraffic
@@ -23,7 +23,6 @@ from tests.support.kafka_connection import LENGTH, framed
 from tests.support.listeners import kafka_listener, without_tls
 from tests.support.timeouts import LIMIT_S
 
-R = TypeVar("R", bound=Response)
 QUICK = SaslSettings(("PLAIN", "SCRAM-SHA-256"), failure_delay_ms=0, login_timeout_ms=int(2000 * LIMIT_S))
 ANNA = b"\0anna\0anna-secret"
 
@@ -37,7 +36,7 @@ class Wire:
     async def frame(self) -> bytes:
         return await self.reader.readexactly(LENGTH.unpack(await self.reader.readexactly(4))[0])
 
-    async def call(self, request: Request, kind: type[R], version: int = 1) -> R:
+    async def call[R: Response](self, request: Request, kind: type[R], version: int = 1) -> R:
         self.writer.write(framed(request.API_KEY, version, 1, bytes(encode(request, version, False)), flexible=False))
         return decode(kind, version, False, memoryview(await self.frame())[4:])
 

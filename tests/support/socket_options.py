@@ -18,7 +18,7 @@ def unconfirmed_ms(port: int) -> Iterator[int]:
         with found:
             try:
                 ends = found.getsockname()[1], found.getpeername()[1]
-            except (OSError, IndexError):
+            except OSError, IndexError:
                 continue
             if port in ends:
                 yield found.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)

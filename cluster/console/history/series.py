@@ -64,7 +64,7 @@ class SampleSeries:
             values += self._row(index) + padding
         self._values, self._width = values, width
 
-    def _row(self, index: int) -> "array[float]":
+    def _row(self, index: int) -> array[float]:
         return self._values[index * self._width : (index + 1) * self._width]
 
     def sample_at(self, at_s: int) -> list[float]:

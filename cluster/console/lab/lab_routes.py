@@ -163,7 +163,7 @@ class LabRoutes:
         return plan
 
     @route("POST", "/lab/load")
-    async def run_load(self, caller: Caller, request: LoadRequest) -> AsyncGenerator[LoadSample, None]:
+    async def run_load(self, caller: Caller, request: LoadRequest) -> AsyncGenerator[LoadSample]:
         """Produce to the topic `ottla-lab` and report four times a second, until the time is over or the request ends.
 
         The caller also needs the rights to create and write that topic.
@@ -173,7 +173,7 @@ class LabRoutes:
         # This method is not a generator, so it raises errors before the HTTP status is sent.
         return self._load_samples(ApiRequest("POST", "/lab/load", "", msgspec.json.encode(request), caller))
 
-    async def _load_samples(self, request: ApiRequest) -> AsyncGenerator[LoadSample, None]:
+    async def _load_samples(self, request: ApiRequest) -> AsyncGenerator[LoadSample]:
         samples = await self._parts.worker.call_worker(request)
         assert isinstance(samples, AsyncGenerator)
         async with aclosing(samples):

@@ -80,7 +80,7 @@ class OwnFaults:
     """Owns the active fault of this node."""
 
     def __init__(
-        self, rpc: PeerRpc, driver: RaftDriver, clock: Clock, links: "Links | None", process: LabProcess | None
+        self, rpc: PeerRpc, driver: RaftDriver, clock: Clock, links: Links | None, process: LabProcess | None
     ) -> None:
         self.peers = rpc.register(ASK_LAB, self)
         self.node_id = rpc.node_id
@@ -141,7 +141,7 @@ class OwnFaults:
             action = self._process.kill_process if request.fault == "kill" else self._process.pause_process
             loop.call_later(REPLY_DELAY_S, action, request.duration_s)
 
-    def _impair_links(self, links: "Links", fault: FaultName) -> None:
+    def _impair_links(self, links: Links, fault: FaultName) -> None:
         for peer in {member.node_id for member in self._driver.node.membership.members} - {self.node_id}:
             if fault == "isolate":
                 links.cut(self.node_id, peer)

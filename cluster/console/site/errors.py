@@ -39,6 +39,6 @@ class ApiFailure(msgspec.Struct, frozen=True):
     status: int
 
     @classmethod
-    def of_error(cls, error: OttlaError) -> "ApiFailure":
+    def of_error(cls, error: OttlaError) -> ApiFailure:
         """Return the failure for an error of an operation."""
         return cls(str(error), HTTP_STATUS[status_code(error)])

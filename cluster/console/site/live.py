@@ -50,7 +50,7 @@ class LiveRoutes:
         self._operations = operations
 
     @route("GET", "/live")
-    async def follow_paths(self, caller: Caller, request: LiveRequest) -> AsyncGenerator[LiveUpdate, None]:
+    async def follow_paths(self, caller: Caller, request: LiveRequest) -> AsyncGenerator[LiveUpdate]:
         """Send the result of each path at once, and again whenever it has changed, at most once a second."""
         loop = asyncio.get_running_loop()
         sent: dict[str, LiveUpdate] = {}

@@ -11,7 +11,7 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 
 NODE_BODY_BYTES_MAX = 64 << 10
 """The node decodes the bodies of its own operations on its event loop."""
-EncodedResult = bytes | AsyncGenerator[bytes, None] | Download
+EncodedResult = bytes | AsyncGenerator[bytes] | Download
 """The result of an operation: one JSON document, a stream of JSON documents of one line each, or a file."""
 
 
@@ -31,7 +31,7 @@ class OperationRunner:
         self._tables = tables
         self._worker = worker
 
-    def with_routes(self, owner: object) -> "OperationRunner":
+    def with_routes(self, owner: object) -> OperationRunner:
         """Return a dispatcher that also has the operations of one more object."""
         return OperationRunner([ApiRoutes([owner]), *self._tables], self._worker)
 
@@ -48,7 +48,7 @@ class OperationRunner:
         return await self._worker.call_worker(request)
 
 
-async def _encoded(events: AsyncGenerator[msgspec.Struct, None]) -> AsyncGenerator[bytes, None]:
+async def _encoded(events: AsyncGenerator[msgspec.Struct]) -> AsyncGenerator[bytes]:
     async with aclosing(events):
         async for event in events:
             yield msgspec.json.encode(event)

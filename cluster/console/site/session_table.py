@@ -31,7 +31,7 @@ class ConsoleSession(msgspec.Struct, frozen=True):
         return f"ConsoleSession({self.user})"
 
     @classmethod
-    def of_login(cls, user: str, credentials: bytes, listener: str, now_ms: int) -> "ConsoleSession":
+    def of_login(cls, user: str, credentials: bytes, listener: str, now_ms: int) -> ConsoleSession:
         """Return a new session."""
         return cls(secrets.token_hex(16), secrets.token_hex(32), user, credentials, listener, now_ms + SESSION_MS)
 
@@ -45,7 +45,7 @@ class ConsoleSession(msgspec.Struct, frozen=True):
         regular_ms = (now_ms // HANDOVER_PERIOD_MS + 3) * HANDOVER_PERIOD_MS
         return self._handover(max(regular_ms, self.handover_used_ms + 1))
 
-    def use_handover(self, handover: str, now_ms: int) -> "ConsoleSession | None":
+    def use_handover(self, handover: str, now_ms: int) -> ConsoleSession | None:
         """Return the session after the use of a handover, or None if that is false, has expired or was used."""
         digits = handover.partition(".")[2].partition(".")[0]
         expires_ms = int(digits) if digits.isascii() and digits.isdigit() and len(digits) < 20 else 0
@@ -53,7 +53,7 @@ class ConsoleSession(msgspec.Struct, frozen=True):
             return None
         return msgspec.structs.replace(self, handover_used_ms=expires_ms)
 
-    def merged_with(self, other: "ConsoleSession") -> "ConsoleSession":
+    def merged_with(self, other: ConsoleSession) -> ConsoleSession:
         """Return what two nodes know of this session together. The order of the two does not matter."""
         used_ms = max(self.handover_used_ms, other.handover_used_ms)
         return msgspec.structs.replace(self, handover_used_ms=used_ms, has_ended=self.has_ended or other.has_ended)

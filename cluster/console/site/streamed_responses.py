@@ -69,7 +69,7 @@ class StreamedResponse:
         self._calls = calls
         self._clock = clock
 
-    async def send_events(self, events: AsyncGenerator[bytes, None], *, is_compressed: bool) -> None:
+    async def send_events(self, events: AsyncGenerator[bytes], *, is_compressed: bool) -> None:
         """Send the events, a `tick` with the node's time in every second, and at last `end` or `failure`."""
         stream = EventStream(self._response, is_compressed=is_compressed)
         try:
@@ -113,6 +113,6 @@ class StreamedResponse:
             await self._visitor.identify_caller()
 
 
-async def _forward(events: AsyncGenerator[bytes, None], stream: EventStream) -> None:
+async def _forward(events: AsyncGenerator[bytes], stream: EventStream) -> None:
     async for event in events:
         await stream.send_event(event)

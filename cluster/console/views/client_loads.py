@@ -35,7 +35,7 @@ def _sum(load: ClientLoad, other: ClientLoad) -> ClientLoad:
     errors = filter(None, (load.last_error, other.last_error))
     return replace(
         load,
-        total=TrafficAmounts(*map(add, astuple(load.total), astuple(other.total))),
-        per_s=TrafficAmounts(*map(add, astuple(load.per_s), astuple(other.per_s))),
+        total=TrafficAmounts(*map(add, astuple(load.total), astuple(other.total), strict=True)),
+        per_s=TrafficAmounts(*map(add, astuple(load.per_s), astuple(other.per_s), strict=True)),
         last_error=max(errors, key=lambda error: error.time_ms, default=None),
     )

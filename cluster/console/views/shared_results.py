@@ -2,14 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 RESULTS_MAX = 8
 
 
-class SharedResults(Generic[T]):
+class SharedResults[T]:
     """Keeps the newest result for each of a few keys. One computation runs at a time."""
 
     def __init__(self) -> None:

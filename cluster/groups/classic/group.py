@@ -77,7 +77,7 @@ class ClassicGroup(Roster):
     is_storing_assignment: bool = False
 
     @classmethod
-    def restored(cls, group_id: str, value: GroupMetadataValue, now_ms: int) -> "ClassicGroup":
+    def restored(cls, group_id: str, value: GroupMetadataValue, now_ms: int) -> ClassicGroup:
         """Restore a stored generation. Its members get a full session timeout to send a heartbeat."""
         members = {
             member.member_id: ClassicMember(

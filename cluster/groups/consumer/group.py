@@ -45,7 +45,7 @@ RETRY_MS = 1_000
 class Successor(Protocol):
     """Replaces groups whose last member with this protocol has left."""
 
-    def takes_over(self, group: "ConsumerGroup", now: Timestamps) -> bool:
+    def takes_over(self, group: ConsumerGroup, now: Timestamps) -> bool:
         """Replace the group and emit the necessary records. Returns whether it did."""
         ...
 

@@ -50,7 +50,7 @@ class ConsumerGroupState(msgspec.Struct):
     owners: dict[AssignedPartition, str] = msgspec.field(default_factory=dict)
     """The owner of each partition, whether assigned or pending revocation."""
 
-    def copy(self) -> "ConsumerGroupState":
+    def copy(self) -> ConsumerGroupState:
         """Return a copy that shares the immutable members and assignments."""
         return replace(
             self,

@@ -5,7 +5,7 @@ group-coordinator/src/main/resources/common/message.
 """
 
 import struct
-from typing import ClassVar, NamedTuple, TypeVar
+from typing import ClassVar, NamedTuple
 from uuid import UUID
 
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
@@ -65,7 +65,6 @@ class OffsetCommitValue(KafkaMessage):
 
 Key = OffsetCommitKey | GroupMetadataKey | ConsumerKey | ShareKey
 Value = OffsetCommitValue | GroupMetadataValue | ConsumerValue | ShareValue
-ValueT = TypeVar("ValueT", bound=Value)
 _TYPES: dict[int, tuple[type[Key], type[Value]]] = {
     key.KIND: (key, value) for kinds in (CONSUMER_KINDS, SHARE_KINDS) for key, value in kinds
 }
@@ -132,7 +131,7 @@ def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:
     return None
 
 
-def _decode_value(kind: type[ValueT], value: bytes | None) -> ValueT | None:
+def _decode_value[ValueT: Value](kind: type[ValueT], value: bytes | None) -> ValueT | None:
     if value is None:
         return None
     (version,) = _PREFIX.unpack_from(value)

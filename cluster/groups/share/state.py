@@ -67,24 +67,24 @@ class ShareGroupState(Struct, frozen=True):
         """Return the topics to which any member has subscribed."""
         return frozenset().union(*(member.subscription.subscribed_topic_names for member in self.members.values()))
 
-    def with_member(self, member_id: str, member: ShareMember) -> "ShareGroupState":
+    def with_member(self, member_id: str, member: ShareMember) -> ShareGroupState:
         """Return the state with a new or changed member."""
         old = self.members.get(member_id)
         is_same = old and old.subscription.subscribed_topic_names == member.subscription.subscribed_topic_names
         return replace(self, epoch=self.epoch + (not is_same), members={**self.members, member_id: member})
 
-    def without_members(self, member_ids: Iterable[str]) -> "ShareGroupState":
+    def without_members(self, member_ids: Iterable[str]) -> ShareGroupState:
         """Return the state without some members."""
         members = dict(self.members)
         for member_id in member_ids:
             del members[member_id]
         return replace(self, epoch=self.epoch + 1, members=members)
 
-    def with_topics(self, topics: Mapping[UUID, GroupTopic]) -> "ShareGroupState":
+    def with_topics(self, topics: Mapping[UUID, GroupTopic]) -> ShareGroupState:
         """Return the state with other share-partitions."""
         return self if topics == self.topics else replace(self, epoch=self.epoch + 1, topics=topics)
 
-    def following(self, existing: TopicsSnapshot, names: Collection[str]) -> "ShareGroupState":
+    def following(self, existing: TopicsSnapshot, names: Collection[str]) -> ShareGroupState:
         """Return the state with all partitions of the named topics, and without those of deleted topics.
 
         Once the group reads a topic, it skips nothing under that name, whichever members are running. So partitions
@@ -113,7 +113,7 @@ class ShareGroupState(Struct, frozen=True):
         state = self.with_topics(topics)
         return replace(state, has_forgotten_topics=True) if len(deleted) > DELETED_TOPICS_MAX else state
 
-    def marked(self, partitions: SharePartitions, *, is_initialized: bool) -> "ShareGroupState":
+    def marked(self, partitions: SharePartitions, *, is_initialized: bool) -> ShareGroupState:
         """Return the state in which those of these partitions that the group has are initialized, or initializing."""
         topics = dict(self.topics)
         for topic_id, numbers in partitions.items():
@@ -154,7 +154,7 @@ class ShareGroupState(Struct, frozen=True):
                 assignment.append(TopicPartitions(topic_id=topic_id, partitions=tuple(partitions[first : last + 1])))
         return tuple(assignment)
 
-    def replayed(self, record: GroupRecord) -> "ShareGroupState":
+    def replayed(self, record: GroupRecord) -> ShareGroupState:
         """Return the state after a stored record."""
         key, value = record
         if isinstance(key, stored.ShareGroupMetadataKey):

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 import grpc.aio
 from google.protobuf.message import Message
@@ -23,9 +23,6 @@ FIRST_MESSAGE_S = 30.0
 """A consumer's stream that has sent nothing for this long ends. Producers open streams before they have records."""
 LAST_CHANCE_S = 1.0
 """The end of that time is measured separately, so a node that was paused first reads what has arrived meanwhile."""
-
-RequestT = TypeVar("RequestT", bound=Message)
-ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 class FirstMessageTimeoutError(OttlaError):
@@ -56,7 +53,7 @@ class Call:
         return any(key == "grpc-previous-rpc-attempts" and value != "0" for key, value in metadata)
 
 
-class Stream(Call, Generic[RequestT, ResponseT]):
+class Stream[RequestT: Message, ResponseT: Message](Call):
     """Reads and writes the messages of a stream, and pauses while the client is above its quota."""
 
     def __init__(

@@ -45,7 +45,7 @@ class Dispatcher:
         self,
         authorizer: Authorizer,
         quotas: ClientQuotas,
-        capacity: "Capacity",
+        capacity: Capacity,
         streams: StreamLimiter,
         metrics: CallMetrics | None = None,
     ) -> None:

@@ -93,7 +93,7 @@ class ConnectCalls:
         """End all calls, so that their clients use other nodes."""
         await self._open.close()
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
+    async def answer(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse:
         """Answer one request. Raises HttpPeerError."""
         if request.method != "POST":
             reason = f"{request.method} is not allowed here: use POST"
@@ -120,7 +120,7 @@ class ConnectCalls:
             return refused(error)
 
     async def _serve(
-        self, route: _Route, form: MessageFormat, zipped: bool, headers: Mapping[str, str], sender: "HttpPeer"
+        self, route: _Route, form: MessageFormat, zipped: bool, headers: Mapping[str, str], sender: HttpPeer
     ) -> HttpResponse:
         client, message = http_client(sender.caller, headers), None
         self._metrics.count_received(client, 0, 1)
@@ -143,7 +143,7 @@ class ConnectCalls:
         return HttpResponse(200, form.content_type, [written], undelivered=undelivered)
 
     async def _answer_in_time(
-        self, route: _Route, message: Message, sender: "HttpPeer", began_s: float, max_wait_s: float | None
+        self, route: _Route, message: Message, sender: HttpPeer, began_s: float, max_wait_s: float | None
     ) -> Message:
         method, call, dispatcher = route
         until_s = None if max_wait_s is None else began_s + max_wait_s

@@ -9,7 +9,7 @@ import json
 from binascii import a2b_base64
 from collections.abc import Iterable, Mapping
 from functools import cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import parse_qs
 
 from google.protobuf import json_format
@@ -28,10 +28,8 @@ MAP_KEY_CHARS_MAX = 249
 PARAMETERS_MAX = 512
 """Enough for a number and an offset for each partition of a Read."""
 
-M = TypeVar("M", bound=Message)
 
-
-def read_json(kind: type[M], body: Body) -> M:
+def read_json[M: Message](kind: type[M], body: Body) -> M:
     """Decode a message. Raises InvalidRequestError with the position, also for unknown fields."""
     try:
         # `json.loads` would also accept bytes in UTF-16, which the size check does not understand.
@@ -43,7 +41,7 @@ def read_json(kind: type[M], body: Body) -> M:
     return message
 
 
-def read_query(kind: type[M], query: str) -> M:
+def read_query[M: Message](kind: type[M], query: str) -> M:
     """Decode a message from the query of a URL, with the names and values of JSON. Raises InvalidRequestError.
 
     A list repeats its parameter, and so does a map, with values of the form `KEY:VALUE`.

@@ -22,7 +22,7 @@ class HttpLogins:
     def __init__(self, security: Mapping[str, ListenerSecurity]) -> None:
         self._security = security
 
-    async def log_in(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+    async def log_in(self, request: HttpRequest, sender: HttpPeer, /) -> HttpResponse | None:
         """Set the sender's principal, or return the response that refuses the request."""
         security = self._security[request.listener]
         if request.path in OPEN_PATHS or (security.tls is None and not security.protocol.uses_sasl):
@@ -43,7 +43,7 @@ def login_refusal(security: ListenerSecurity, error: LoginFailedError) -> HttpRe
     return refused(error)._replace(headers=[("WWW-Authenticate", f'{scheme} realm="ottla"') for scheme in schemes])
 
 
-def presented_credentials(request: HttpRequest, sender: "HttpPeer") -> PresentedCredentials:
+def presented_credentials(request: HttpRequest, sender: HttpPeer) -> PresentedCredentials:
     """Return the `authorization` header of a request and the certificate of its connection."""
     return PresentedCredentials(
         str(sender.transport.get_extra_info("peername")),

@@ -5,7 +5,6 @@ the size and the number of items of a body are limited to what such a call proce
 """
 
 import zlib
-from typing import TypeVar
 
 import msgspec
 from google.protobuf import json_format
@@ -19,8 +18,6 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 JSON_BYTES_MAX = 8 << 20
 GZIP = 16 + zlib.MAX_WBITS
 
-M = TypeVar("M", bound=Message)
-
 
 class ProtobufFormat:
     """Binary protobuf, as over gRPC."""
@@ -28,7 +25,7 @@ class ProtobufFormat:
     content_type = "application/proto"
     max_bytes = MAX_MESSAGE_BYTES
 
-    def read(self, kind: type[M], body: Body) -> M:
+    def read[M: Message](self, kind: type[M], body: Body) -> M:
         """Decode a message. Raises InvalidRequestError, TooManyItemsError."""
         check_proto(body, kind)
         try:
@@ -47,7 +44,7 @@ class JsonFormat:
     content_type = "application/json"
     max_bytes = JSON_BYTES_MAX
 
-    def read(self, kind: type[M], body: Body) -> M:
+    def read[M: Message](self, kind: type[M], body: Body) -> M:
         """Decode a message. Raises InvalidRequestError, TooManyItemsError."""
         check_json(body)
         return read_json(kind, body)

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import h11
 
@@ -18,8 +18,6 @@ from ottla.common.concurrency import wait_for_futures
 
 READ_BYTES = 16 << 10
 CONTINUE = h11.InformationalResponse(status_code=100, headers=[], reason=b"Continue")
-
-T = TypeVar("T")
 
 
 class HttpPeerError(Exception):
@@ -103,7 +101,7 @@ class HttpPeer:
             silent_s += PROGRESS_CHECK_S
         raise HttpPeerError(f"the next byte of the body did not arrive within {PROGRESS_DEADLINE_S:g} s")
 
-    async def unless_disconnected(self, work: Coroutine[Any, Any, T]) -> T:
+    async def unless_disconnected[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of `work`. If the client disconnects, cancel `work` and raise HttpPeerError."""
         loop = asyncio.get_running_loop()
         # No task group: it would wrap the errors of `work` in an ExceptionGroup. Both tasks are awaited below.

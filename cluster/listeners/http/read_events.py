@@ -83,7 +83,7 @@ class HttpRead:
         """End all streams, so that their clients reconnect."""
         await self._open.close()
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+    async def answer(self, request: HttpRequest, sender: HttpPeer, /) -> HttpResponse | None:
         """Return a refusal, or None after the stream. Raises HttpPeerError, OSError."""
         if request.method != "GET":
             reason = (
@@ -97,7 +97,7 @@ class HttpRead:
             return failure(grpc.StatusCode.PERMISSION_DENIED, reason, 403)
         return await sender.unless_disconnected(self._log_in_and_stream(request, sender))
 
-    async def _log_in_and_stream(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse | None:
+    async def _log_in_and_stream(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse | None:
         security = self._security[request.listener]
         try:
             login = await login_of_call(security, sender.caller, presented_credentials(request, sender))
@@ -123,7 +123,7 @@ class HttpRead:
         return None
 
     async def _send_events(
-        self, request: pb.ReadRequest, sender: "HttpPeer", client: ClientKey, unsent_event: Reservation
+        self, request: pb.ReadRequest, sender: HttpPeer, client: ClientKey, unsent_event: Reservation
     ) -> None:
         if self._handler is None:
             raise BusyError("this node is still starting: use another one")
@@ -156,7 +156,7 @@ def _read_request(request: HttpRequest) -> pb.ReadRequest:
 
 
 async def _send_event(
-    sender: "HttpPeer",
+    sender: HttpPeer,
     unsent_event: Reservation,
     count: Callable[[pb.ReadResponse, int], None],
     response: pb.ReadResponse,

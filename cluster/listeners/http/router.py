@@ -55,7 +55,7 @@ class HttpPage(Protocol):
 class MessageCalls(Protocol):
     """Serves the calls of ottla.v1."""
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse:
+    async def answer(self, request: HttpRequest, sender: HttpPeer, /) -> HttpResponse:
         """Read the message from its sender and answer it. Raises HttpPeerError."""
         ...
 
@@ -65,7 +65,7 @@ class StreamedCall(Protocol):
 
     path: str
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+    async def answer(self, request: HttpRequest, sender: HttpPeer, /) -> HttpResponse | None:
         """Return the response, or None if it was streamed. Raises HttpPeerError, OSError."""
         ...
 
@@ -77,7 +77,7 @@ class WebConsole(Protocol):
         """Return whether a path belongs to the console."""
         ...
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+    async def answer(self, request: HttpRequest, sender: HttpPeer, /) -> HttpResponse | None:
         """Return the response, or None if it was streamed. Raises HttpPeerError, OSError."""
         ...
 
@@ -85,7 +85,7 @@ class WebConsole(Protocol):
 class LoginCheck(Protocol):
     """Identifies the sender of a request."""
 
-    async def log_in(self, request: HttpRequest, sender: "HttpPeer", /) -> HttpResponse | None:
+    async def log_in(self, request: HttpRequest, sender: HttpPeer, /) -> HttpResponse | None:
         """Set the sender's principal, or return the response that refuses the request."""
         ...
 
@@ -111,7 +111,7 @@ class HttpRouter:
         self._console = console
         self._read = read
 
-    async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse | None:
+    async def answer(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse | None:
         """Answer a request, with the CORS headers for browsers. Returns None if the response was streamed. Raises
         HttpPeerError, OSError.
         """
@@ -124,7 +124,7 @@ class HttpRouter:
         cors_headers = self._origins.headers(request.headers)
         return response._replace(headers=(*response.headers, *cors_headers)) if cors_headers else response
 
-    async def _find(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse | None:
+    async def _find(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse | None:
         """Return 421 for a foreign Host (RFC 9110, 15.5.20), 405 for methods other than GET and HEAD, 404 for unknown
         paths.
         """

@@ -61,7 +61,7 @@ class HttpListener:
             finally:
                 self._listening.stop_accepting()
 
-    async def _serve(self, connection: "HttpConnection", writer: asyncio.StreamWriter) -> None:
+    async def _serve(self, connection: HttpConnection, writer: asyncio.StreamWriter) -> None:
         try:
             if self._has_room():
                 self._connections[connection] = writer.transport

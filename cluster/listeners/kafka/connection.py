@@ -71,11 +71,11 @@ class ListenerContext(Protocol):
         """Return the event loop's time."""
         ...
 
-    def admit(self, connection: "KafkaConnection") -> str | None:
+    def admit(self, connection: KafkaConnection) -> str | None:
         """Register a new connection. Returns the reason if it must be refused, or None."""
         ...
 
-    def left(self, connection: "KafkaConnection") -> None:
+    def left(self, connection: KafkaConnection) -> None:
         """Unregister a closed connection."""
         ...
 
@@ -345,15 +345,12 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 size = sum(map(len, body))
                 self.listener.dispatcher.clients[self.caller].bytes_out += size
                 pieces.append(_LENGTH.pack(size))
-                # `writelines` of CPython 3.12 and later tries forever to send an empty last piece.
+                # asyncio's `writelines` tries forever to send an empty last piece.
                 pieces += filter(len, body)
         if not slots:
             self._slots = None
         if pieces and self._transport is not None and not self._transport.is_closing():
             self._transport.writelines(pieces)
-            if self._unsent is None and self.unsent_bytes > WRITE_HIGH_WATER:
-                # `writelines` of CPython 3.12.0 to 3.13.1 does not report a full buffer (CVE-2024-12254).
-                self._transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
 
     def _process_requests(self) -> None:
         """Begin as many requests as allowed, and pause reading if some are left."""

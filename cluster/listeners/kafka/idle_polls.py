@@ -56,7 +56,7 @@ class PollingClient(Protocol):
     active_s: float
     """The time of its last request, on the event loop's clock."""
 
-    def idle_poll_ended(self, wait: "IdlePollWait", response: bytes | None) -> None:
+    def idle_poll_ended(self, wait: IdlePollWait, response: bytes | None) -> None:
         """End the wait. Without a response, the request must be processed as a normal Fetch: there may be records."""
 
 
@@ -153,7 +153,7 @@ class IdlePolls:
             epoch_at=encoded.body_at + (17 if version >= NO_REPLICA_FROM else 21),
         )
 
-    def wait_for_records(self, poll: IdlePoll, frame: memoryview, client: PollingClient) -> "IdlePollWait | None":
+    def wait_for_records(self, poll: IdlePoll, frame: memoryview, client: PollingClient) -> IdlePollWait | None:
         """Wait for new records as long as the consumer wants. Returns None if the request or response may differ."""
         if not poll.is_repeated_by(frame) or not self._quotas.is_empty:
             return None

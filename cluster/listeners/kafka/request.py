@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from ottla.cluster.event_loop.yield_budget import FREED_PER_STEP, clear_in_pieces
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll
@@ -15,9 +15,6 @@ from ottla.records.buffer import Buffer
 from ottla.wire.codec import decode, encode
 from ottla.wire.headers import RequestHeader, response_header
 from ottla.wire.schema import KafkaMessage, Request, Response
-
-RequestT = TypeVar("RequestT", bound=Request)
-T = TypeVar("T")
 
 MAX_BYTES_PER_STEP = 64 << 10
 """Longer requests may contain thousands of items and take more than ten milliseconds to decode."""
@@ -86,12 +83,14 @@ class KafkaApi(NamedTuple):
     answer: Callable[[Client, Request], Awaitable[Response]]
 
 
-def api(request: type[RequestT], answer: Callable[[Client, RequestT], Awaitable[Response]]) -> tuple[int, KafkaApi]:
+def api[RequestT: Request](
+    request: type[RequestT], answer: Callable[[Client, RequestT], Awaitable[Response]]
+) -> tuple[int, KafkaApi]:
     """Return an entry for the table of APIs."""
     return request.API_KEY, KafkaApi(request, answer)  # type: ignore[arg-type]  # the table gives each its own request
 
 
-async def read(kind: type[RequestT], header: RequestHeader, frame: memoryview) -> RequestT:
+async def read[RequestT: Request](kind: type[RequestT], header: RequestHeader, frame: memoryview) -> RequestT:
     """Decode the request in a frame. Raises WireError."""
     flexible = header.api_version >= kind.FLEXIBLE
     body = frame[header.body_at :]
@@ -124,7 +123,7 @@ def long_lists(message: KafkaMessage) -> Iterator[list[Any]]:
                     yield from long_lists(item)
 
 
-async def _run_inline_or_in_thread(request_bytes: int, work: Callable[[], T]) -> T:
+async def _run_inline_or_in_thread[T](request_bytes: int, work: Callable[[], T]) -> T:
     """Run work for a long request in a thread; its response may be long, too. Short work runs at once."""
     if request_bytes <= MAX_BYTES_PER_STEP:
         return work()

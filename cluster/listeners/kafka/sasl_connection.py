@@ -46,13 +46,13 @@ class PendingLogins:
         self._limit = limit
         self._connections = FairShares[SaslConnection]()
 
-    def add_pending(self, connection: "SaslConnection") -> None:
+    def add_pending(self, connection: SaslConnection) -> None:
         """Count a new connection."""
         if self._connections.total >= self._limit:
             self._connections.oldest_of_largest_share().abort_login("too many connections are logging in")
         self._connections.add_item(connection.host, connection)
 
-    def discard_pending(self, connection: "SaslConnection") -> None:
+    def discard_pending(self, connection: SaslConnection) -> None:
         """Stop counting a connection, if it is counted."""
         self._connections.discard_item(connection.host, connection)
 

@@ -44,7 +44,7 @@ class KafkaLimits(NamedTuple):
     fetch_byte_rate: int = 120_000_000
 
     @classmethod
-    def of(cls, config: NodeConfig, shares: MemoryShares) -> "KafkaLimits":
+    def of(cls, config: NodeConfig, shares: MemoryShares) -> KafkaLimits:
         """Return the configured limits, reduced to fit into the node's memory."""
         return cls(
             max_request_bytes=min(config.socket_request_max_bytes, shares.largest_kafka_request_bytes),

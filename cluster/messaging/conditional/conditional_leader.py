@@ -31,7 +31,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from time import perf_counter_ns
-from typing import TypeVar
 
 import msgspec
 
@@ -79,8 +78,6 @@ BEGIN_SHARE, SCAN_SHARE = 0.5, 1.5
 for twice that timeout."""
 KEY_SENT_BYTES = 256
 """The status is a trailer, and gRPC's clients accept only 8 KiB of those."""
-
-T = TypeVar("T")
 
 
 class KeyConflictError(OttlaError):
@@ -240,7 +237,7 @@ class ConditionalLeader:
             self._quotas.charge_quota(caller, CONSUMER_BYTE_RATE, scan.scanned_bytes - bytes_before)
 
 
-async def _decode(decode: Callable[[Buffer], T], batches: Buffer) -> T:
+async def _decode[T](decode: Callable[[Buffer], T], batches: Buffer) -> T:
     return await run_in_cpu_thread(decode, batches) if takes_long(batches) else decode(batches)
 
 

@@ -94,7 +94,7 @@ class ReadyPartitions(Protocol):
 
     counters: ConsumerCounters
 
-    def mark_ready(self, in_flight: "InFlightRecords", /) -> None:
+    def mark_ready(self, in_flight: InFlightRecords, /) -> None:
         """Add a partition that may have records."""
         ...
 
@@ -109,7 +109,7 @@ class InFlightRecords:
         reader: NodeLogReader,
         limit: InFlightLimit,
         memory: RecordMemory,
-        queue: "ReadyPartitions",
+        queue: ReadyPartitions,
         leases: Leases | None = None,
     ) -> None:
         """`name` begins each ack id, so it must be unique in the cluster. Only Pull has `leases`."""
@@ -467,7 +467,7 @@ class InFlightRecords:
             return ()
         return records
 
-    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         if task is self._fetching:
             self._fetching = None
             if not self._closed:

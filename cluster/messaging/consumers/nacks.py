@@ -29,7 +29,7 @@ class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
     message: str = ""
 
     @classmethod
-    def bounded(cls, ack_id: str, after_ms: int, name: str, message: str, *, reject: bool) -> "NegativeAck":
+    def bounded(cls, ack_id: str, after_ms: int, name: str, message: str, *, reject: bool) -> NegativeAck:
         """Cut the reason instead of refusing it: a worker passes on any error, and must still be able to nack."""
         return cls(ack_id, after_ms, reject, "_".join(name[:NAME_MAX].split()), message[:MESSAGE_MAX])
 

@@ -36,7 +36,7 @@ class _Destination(NamedTuple):
     topic: str
     partition: int
     topic_id: str
-    sender: "asyncio.Task[Any] | None"
+    sender: asyncio.Task[Any] | None
 
 
 class _Batch:

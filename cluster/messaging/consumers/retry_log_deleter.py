@@ -216,7 +216,7 @@ class RetryLogDeleter:
         return None
 
     async def _close_and_delete(
-        self, topic: TopicImage, coordinator: CoordinatorEpoch, reader: "_RetryLogReader"
+        self, topic: TopicImage, coordinator: CoordinatorEpoch, reader: _RetryLogReader
     ) -> KeepReason | None:
         """Delete a log if nothing waits in it once it is closed. Otherwise open it again, and return why it stays."""
         version = self._admin.image.topics_by_id.get(topic.topic_id, topic).closure_version
@@ -230,7 +230,7 @@ class RetryLogDeleter:
         try:
             async with asyncio.timeout(CLOSE_S):
                 reason = await reader.keep_reason(self._admin.image)
-        except (OttlaError, TimeoutError):
+        except OttlaError, TimeoutError:
             await self._send_until_decided(reopen)
             raise
         if reason is not None:

@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import NotCaughtUpError
@@ -30,7 +29,6 @@ from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
 log = get_logger("delays")
-T = TypeVar("T")
 
 SEND_BYTES_MAX = 1 << 20
 SEND_BATCHES_MAX = 1000
@@ -262,5 +260,5 @@ async def _regrouped(name: DelayKey, value: DelayValue, partitions: int) -> list
     return [] if parts == [(name, value)] else parts
 
 
-async def _rewritten(rewrite: Callable[[DelayValue], T], value: DelayValue) -> T:
+async def _rewritten[T](rewrite: Callable[[DelayValue], T], value: DelayValue) -> T:
     return rewrite(value) if len(value.batch) <= MAX_BYTES_PER_STEP else await run_in_cpu_thread(rewrite, value)

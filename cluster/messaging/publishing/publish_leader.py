@@ -222,7 +222,7 @@ class PublishLeader:
                 self._limit_round()
                 write.done.add_done_callback(partial(self._note_commit, self._round, now_s))
 
-    def _note_commit(self, round_number: int, began_s: float, done: "asyncio.Future[None]") -> None:
+    def _note_commit(self, round_number: int, began_s: float, done: asyncio.Future[None]) -> None:
         if not done.cancelled() and done.exception() is None:
             self._commit_s = self._loop.time() - began_s
         self._end_round(round_number)

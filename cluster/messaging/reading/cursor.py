@@ -44,7 +44,7 @@ class Coverage(NamedTuple):
     """Empty for all keys. A collision of hashes can let a mistake pass, but never refuses a correct request."""
     began_with_tail: bool = False
 
-    def narrowed_to(self, keys: frozenset[bytes] | None) -> "Coverage":
+    def narrowed_to(self, keys: frozenset[bytes] | None) -> Coverage:
         """Return the coverage after a read of these keys, or of all. Raises InvalidRequestError if it needs more."""
         if keys is not None:
             self._check_keys(sorted(keys))
@@ -117,7 +117,7 @@ def parse_cursor(text: str) -> Cursor:
     """Return the cursor that a client has sent. Raises InvalidRequestError."""
     try:
         return _parse(text)
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         raise InvalidRequestError(
             f"the text of {len(text)} characters that begins with {text[:20]!r} is not a cursor: "
             f"send the whole `cursor` of a response, unchanged"

@@ -88,7 +88,7 @@ def ask_node(log_dir: Path, request: RecoveryRequest) -> RecoveryResult:
             connection.sendall(msgspec.json.encode(request) + b"\n")
             with connection.makefile("rb") as answer:
                 result = msgspec.json.decode(answer.readline(), type=RecoveryResult)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             raise RecoveryError(f"the node in {log_dir} has not answered: see its log, and try again") from None
     if result.error:
         raise RecoveryError(result.error)

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import pairwise
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -34,8 +34,6 @@ from ottla.kraft.metadata.remote_log import Loss, overlap
 from ottla.migrations.object_store import long_point_content
 from ottla.object_store.store import DamagedObjectError
 from ottla.object_store.urls import normalized_url
-
-T = TypeVar("T")
 
 RESTORE_POINT_BYTES_MAX = 256 << 20
 READS_MAX = 16
@@ -237,7 +235,7 @@ class Catalog:
         return is_listed and (last.url, last.sequence, last.is_damaged) == (url, point.sequence, False)
 
 
-async def _read_changes(
+async def _read_changes[T](
     points: Sequence[RestorePoint],
     read: Callable[[RestorePoint], Awaitable[T]],
     identity: Callable[[T], object],

@@ -4,7 +4,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from io import BytesIO
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -26,8 +26,6 @@ from ottla.object_store.limited_store import repeated
 from ottla.object_store.store import DamagedObjectError, MissingObjectError, ObjectStore, ObjectStoreError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 from ottla.storage.work_steps import yield_to_loop
-
-T = TypeVar("T")
 
 LOST = (MissingObjectError, DamagedObjectError)
 MANIFESTS_CACHED = 256
@@ -145,7 +143,7 @@ class ChainStore:
     def _urls(self, chain: ObjectChain) -> list[str]:
         return [chain.url] if chain.url == self._only_at else self.stores.urls_of(chain)
 
-    async def _read(self, chain: ObjectChain, read: Callable[[ObjectStore], Awaitable[T]]) -> T:
+    async def _read[T](self, chain: ObjectChain, read: Callable[[ObjectStore], Awaitable[T]]) -> T:
         """Try each store. An object is lost only if all of them say so."""
         errors: dict[str, ObjectStoreError] = {}
         for url in self._urls(chain):
@@ -261,7 +259,7 @@ async def _has_object(store: ObjectStore, key: str, data: bytes) -> bool:
     return len(stored) == len(data) and data.startswith(stored)
 
 
-async def result_or_error(request: Awaitable[T]) -> T | OttlaError:
+async def result_or_error[T](request: Awaitable[T]) -> T | OttlaError:
     """Let concurrent requests all end before one of their errors is raised."""
     try:
         return await request

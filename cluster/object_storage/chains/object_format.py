@@ -67,7 +67,7 @@ class Chunk(NamedTuple):
     crc: int
 
     @classmethod
-    def of(cls, offsets: range, append_ms: int, batches: memoryview, aborted: list[AbortedTransaction]) -> "Chunk":
+    def of(cls, offsets: range, append_ms: int, batches: memoryview, aborted: list[AbortedTransaction]) -> Chunk:
         """Return the chunk for batches that were read from a log, and for the aborted transactions among them."""
         headers = [header for _, header in iter_headers(batches)]
         aborted_batches = AbortedBatches(aborted)
@@ -88,11 +88,11 @@ class Chunk(NamedTuple):
         )
 
     @classmethod
-    def without_records(cls, offsets: range, append_ms: int = 0) -> "Chunk":
+    def without_records(cls, offsets: range, append_ms: int = 0) -> Chunk:
         """Return a chunk that only lets its readers continue after these offsets."""
         return cls.of(offsets, append_ms, memoryview(batch_without_records(offsets[-1], -1)), [])
 
-    def part(self, offsets: range) -> "Chunk":
+    def part(self, offsets: range) -> Chunk:
         """Return a chunk for some of this one's offsets, with the batches that overlap them."""
         if offsets == range(self.base_offset, self.end_offset):
             return self
@@ -108,7 +108,7 @@ class Chunk(NamedTuple):
         return self.of(offsets, self.append_ms, memoryview(data), aborted)
 
     @classmethod
-    def joined(cls, chunks: Sequence["Chunk"]) -> "Chunk":
+    def joined(cls, chunks: Sequence[Chunk]) -> Chunk:
         """Join adjacent chunks into one. It ends before the first chunk that disagrees with the one before it.
 
         Two chunks disagree if they list different aborted transactions across their boundary. That can happen after an

@@ -1,7 +1,7 @@
 """Describes changes of ACLs, users and settings, and deletions of topics, for the audit log. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
@@ -15,8 +15,6 @@ from ottla.kraft.metadata.replies import (
     ScramCredentialsAltered,
     TopicsDeleted,
 )
-
-T = TypeVar("T")
 
 UNCONFIRMED = "unconfirmed: "
 """Begins the detail of a change whose reply has not arrived. The change may or may not have been made."""
@@ -65,7 +63,7 @@ def _user_changes(request: q.AlterUserScramCredentials, reply: Reply | None) -> 
             yield kind, f"user:{change.user}", change.mechanism.sasl_name
 
 
-def _accepted(items: Sequence[T], results: Sequence[Any] | None) -> Sequence[T]:
+def _accepted[T](items: Sequence[T], results: Sequence[Any] | None) -> Sequence[T]:
     if results is None:
         return items
     return [item for item, result in zip(items, results, strict=True) if result.refusal is None]

@@ -53,11 +53,11 @@ class AuditEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     detail: str = ""
 
     @classmethod
-    def of_caller(cls, kind: AuditKind, caller: Caller, **fields: str) -> "AuditEvent":
+    def of_caller(cls, kind: AuditKind, caller: Caller, **fields: str) -> AuditEvent:
         """Return an event that a caller has caused."""
         return cls(kind, caller.principal, caller.host, caller.listener, caller.client_id, **fields)
 
-    def bounded(self) -> "AuditEvent":
+    def bounded(self) -> AuditEvent:
         """Return the event with all long texts truncated."""
         long = {
             name: f"{text[:TEXT_LENGTH_MAX]}..."

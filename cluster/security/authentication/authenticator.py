@@ -59,7 +59,7 @@ class NodeLogins:
 class Authenticator:
     """Checks the SASL messages and `authorization` headers that one listener receives."""
 
-    def __init__(self, settings: SaslSettings, node: NodeLogins, tokens: "TokenVerifier | None" = None) -> None:
+    def __init__(self, settings: SaslSettings, node: NodeLogins, tokens: TokenVerifier | None = None) -> None:
         """`tokens` is needed if the settings enable OAUTHBEARER."""
         self.settings = settings
         self.sessions = node.sessions
@@ -190,7 +190,7 @@ class _PlainExchange:
 
 
 class _TokenExchange:
-    def __init__(self, tokens: "TokenVerifier") -> None:
+    def __init__(self, tokens: TokenVerifier) -> None:
         self._tokens = tokens
 
     async def evaluate_message(self, message: bytes) -> SaslStep:

@@ -19,7 +19,7 @@ class Login(NamedTuple):
     """The end of the credential in milliseconds since the epoch; None if it has no end."""
 
     @classmethod
-    def of_user(cls, user: str) -> "Login":
+    def of_user(cls, user: str) -> Login:
         """Return the login of a stored user."""
         return cls(f"User:{user}", user)
 

@@ -59,7 +59,7 @@ class LoginLimiter:
                     await asyncio.sleep(wait_s)
                 try:
                     yield
-                except (LoginFailedError, asyncio.CancelledError):
+                except LoginFailedError, asyncio.CancelledError:
                     # A client could cancel every call that is not answered at once, and so never fail.
                     self._budget.count_failure(address, self._clock.now_s())
                     raise

@@ -55,7 +55,7 @@ def parse_key_set(document: bytes) -> dict[str, SigningKey]:
     """Return the usable keys of a JWKS by their id. Raises ValueError if the document is not a JWKS."""
     try:
         entries = msgspec.json.decode(document, type=_KeySetDocument).keys
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         raise ValueError('it is not a JSON object with a list "keys"') from None
     if len(entries) > KEYS_MAX:
         raise ValueError(f"it has {len(entries)} keys; the maximum is {KEYS_MAX}")
@@ -71,7 +71,7 @@ def _signing_key(entry: dict[str, Any]) -> SigningKey | None:
             return RSAKey.import_key({name: entry[name] for name in entry.keys() & {"kty", "n", "e", "alg"}})
         if entry.get("kty") == "EC":
             return ECKey.import_key({name: entry[name] for name in entry.keys() & {"kty", "crv", "x", "y", "alg"}})
-    except (JoseError, KeyError, TypeError, ValueError):
+    except JoseError, KeyError, TypeError, ValueError:
         return None
     return None
 
@@ -86,7 +86,7 @@ def key_id_of(token: str) -> str:
         raise InvalidTokenError(f"it is not a signed JWT of at most {TOKEN_BYTES_MAX} bytes")
     try:
         header = msgspec.json.decode(_decoded(token.partition(".")[0]), type=_TokenHeader)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         raise InvalidTokenError("its header is not a JSON object with alg and kid") from None
     if header.alg not in ALGORITHMS:
         raise InvalidTokenError(f"its algorithm is not {' or '.join(ALGORITHMS)}")
@@ -102,7 +102,7 @@ def validate_token(token: str, keys: Mapping[str, SigningKey], settings: TokenSe
         raise InvalidTokenError("its key (kid) is not in the provider's key set")
     try:
         claims = jwt.decode(token, key, algorithms=ALGORITHMS, registry=_REGISTRY).claims
-    except (JoseError, TypeError, ValueError, RecursionError):
+    except JoseError, TypeError, ValueError, RecursionError:
         raise InvalidTokenError("its signature or its encoding is wrong") from None
     _check_claims(claims, settings, wall_ms)
     subject = claims.get(settings.subject_claim)

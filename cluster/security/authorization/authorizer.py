@@ -23,7 +23,7 @@ class AuthorizationError(OttlaError):
         self.code = _CODES[kind]
 
     @classmethod
-    def of_operation(cls, caller: Caller, operation: Operation, kind: ResourceKind, name: str) -> "AuthorizationError":
+    def of_operation(cls, caller: Caller, operation: Operation, kind: ResourceKind, name: str) -> AuthorizationError:
         """Return the error for a resource that the caller has named. It does not show whether the resource exists."""
         resource = "the cluster" if kind is ResourceKind.CLUSTER else f"{kind.name.lower()} {name[:SHOWN_CHARS]!r}"
         return cls(
@@ -33,7 +33,7 @@ class AuthorizationError(OttlaError):
         )
 
     @classmethod
-    def of_group_topic(cls, caller: Caller, group: str) -> "AuthorizationError":
+    def of_group_topic(cls, caller: Caller, group: str) -> AuthorizationError:
         """Return the error for a topic of a group. It does not name the topic, which the caller may not know."""
         return cls(
             ResourceKind.TOPIC,

@@ -1,14 +1,12 @@
 """The rights of one caller for one request, as the guards of all listeners ask for them."""
 
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata.acls import CLUSTER_NAME, ResourceKind
-
-T = TypeVar("T")
 
 Resource = tuple[ResourceKind, str]
 THE_CLUSTER: Resource = (ResourceKind.CLUSTER, CLUSTER_NAME)
@@ -24,7 +22,7 @@ class RequestAccess(NamedTuple):
     request: str
     """The request's row in the table of required rights."""
 
-    def as_request(self, request: str) -> "RequestAccess":
+    def as_request(self, request: str) -> RequestAccess:
         """Return the caller's access for a part of the response that needs the rights of another request."""
         return self._replace(request=request)
 
@@ -69,7 +67,7 @@ class RequestAccess(NamedTuple):
             f"that allows it, or for IDEMPOTENT_WRITE on the cluster",
         )
 
-    async def split_items(
+    async def split_items[T](
         self, items: Iterable[T], resource_of: Callable[[T], Resource]
     ) -> tuple[tuple[T, ...], list[tuple[T, AuthorizationError]]]:
         """Return the items of a request that the caller has the right for, and the others with their errors."""
@@ -84,7 +82,7 @@ class RequestAccess(NamedTuple):
                 denied.append((item, error))
         return tuple(allowed), denied
 
-    async def visible_items(self, items: Iterable[T], resource_of: Callable[[T], Resource]) -> tuple[T, ...]:
+    async def visible_items[T](self, items: Iterable[T], resource_of: Callable[[T], Resource]) -> tuple[T, ...]:
         """Return the items of a list that the caller has the right for. The others are left out without a report."""
         if not self.authorizer.enabled:
             return tuple(items)

@@ -64,13 +64,13 @@ class TlsAcceptor:
         self._pause: asyncio.TimerHandle | None = None
         self._limited_log = RateLimitedLogger(log, LASTING_S)
 
-    def handshake_began(self, connection: "TlsConnection") -> None:
+    def handshake_began(self, connection: TlsConnection) -> None:
         """Count a new connection, and close another if there are too many."""
         self._pending.add_item(connection.address, connection)
         if self._pending.total > PENDING_MAX:
             self._pending.oldest_of_largest_share().abort_handshake(f"more than {PENDING_MAX} handshakes at once")
 
-    def handshake_ended(self, connection: "TlsConnection") -> None:
+    def handshake_ended(self, connection: TlsConnection) -> None:
         """Forget a connection that is established or closed."""
         self._waiting.discard_item(connection.address, connection)
         self._pending.discard_item(connection.address, connection)
@@ -82,7 +82,7 @@ class TlsAcceptor:
             logging.WARNING, "TLS handshake failed", listener=self.identity.name, peer=host, reason=reason
         )
 
-    def schedule_handshake(self, connection: "TlsConnection") -> None:
+    def schedule_handshake(self, connection: TlsConnection) -> None:
         """Continue a handshake that has received data: now, or after the pause. Waiting addresses take turns."""
         self._waiting.add_item(connection.address, connection)
         if self._pause is None:

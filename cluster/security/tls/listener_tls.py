@@ -116,7 +116,7 @@ class ListenerTls:
             try:
                 parsed = x509.load_der_x509_certificate(certificate)
                 client = CertifiedClient(self._identify(parsed), expiry_s(parsed))
-            except (ValueError, x509.InvalidVersion):
+            except ValueError, x509.InvalidVersion:
                 raise CertificateError("the client's certificate is not valid DER") from None
             if len(clients) >= KNOWN_CLIENTS_MAX:
                 del clients[next(iter(clients))]

@@ -34,7 +34,7 @@ class StateVersion(NamedTuple):
     state_epoch: int
     snapshot_epoch: int
 
-    def successor(self) -> "StateVersion":
+    def successor(self) -> StateVersion:
         """Return the version of the next snapshot."""
         return StateVersion(self.state_epoch, (self.snapshot_epoch + 1) % INT32_MAX)
 

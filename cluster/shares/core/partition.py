@@ -35,7 +35,7 @@ class InFlight(NamedTuple):
     deadline_ms: int = 0
     """When the lock expires, on the monotonic clock."""
 
-    def unlocked(self, state: DeliveryState) -> "InFlight":
+    def unlocked(self, state: DeliveryState) -> InFlight:
         """Return these records in a state without a lock."""
         return InFlight(self.first_offset, self.end_offset, state, self.delivery_count)
 

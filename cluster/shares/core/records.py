@@ -117,7 +117,7 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
         """Return the number of offsets before the end of the partition that are not complete."""
         return max(0, end_offset - self.start_offset - self.complete_count)
 
-    def truncated(self, end_offset: int) -> "ShareSnapshot":
+    def truncated(self, end_offset: int) -> ShareSnapshot:
         """Return the state in which no record from this offset on was delivered."""
         batches = [
             batch._replace(last_offset=min(batch.last_offset, end_offset - 1))
@@ -127,7 +127,7 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
         given_up = tuple(offset for offset in self.given_up if offset < end_offset)
         return replace(self, start_offset=min(self.start_offset, end_offset), batches=batches, given_up=given_up)
 
-    def with_given_up(self, ranges: Sequence[range]) -> "ShareSnapshot":
+    def with_given_up(self, ranges: Sequence[range]) -> ShareSnapshot:
         """Return the state after these offsets have reached the delivery limit."""
         offsets = (*self.given_up, *(offset for each in ranges for offset in each[-GIVEN_UP_MAX:]))
         return replace(self, given_up=offsets[-GIVEN_UP_MAX:])

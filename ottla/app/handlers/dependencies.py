@@ -38,7 +38,7 @@ class _Kind(Enum):
     ASYNC_GENERATOR, GENERATOR, ASYNC, PLAIN = range(4)
 
     @classmethod
-    def of(cls, function: Callable[..., Any]) -> "_Kind":
+    def of(cls, function: Callable[..., Any]) -> _Kind:
         """Determine the kind of a function. This is slow, so the result is stored."""
         if inspect.isasyncgenfunction(function):
             return cls.ASYNC_GENERATOR

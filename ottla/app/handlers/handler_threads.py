@@ -24,7 +24,7 @@ THREADS_MAX = 1000
 class _Call(msgspec.Struct):
     """A call that a thread makes. ended: gets the result and the exception."""
 
-    ended: "asyncio.Future[tuple[Any, BaseException | None]]"
+    ended: asyncio.Future[tuple[Any, BaseException | None]]
     context: Context
     function: Callable[..., Any]
     args: tuple[Any, ...]

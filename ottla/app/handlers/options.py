@@ -1,6 +1,5 @@
 """Checks the options of an app and its handlers where they are written, and not when the first record needs them."""
 
-import asyncio
 import inspect
 import re
 import sys
@@ -60,15 +59,13 @@ def check_atomic(function: object, name: str) -> None:
     transaction = sys.modules.get("django.db.transaction")
     if transaction is None:
         return
-    # Before Python 3.12, only asyncio knows the mark that `sync_to_async` sets.
-    is_async = inspect.iscoroutinefunction if sys.version_info >= (3, 12) else asyncio.iscoroutinefunction
     is_atomic = False
     while inspect.ismethod(function) or isinstance(function, partial):
         function = function.func if isinstance(function, partial) else function.__func__
     if callable(function) and not inspect.isroutine(function):
         function = inspect.getattr_static(type(function), "__call__")
     while function is not None:
-        if is_atomic and is_async(function):
+        if is_atomic and inspect.iscoroutinefunction(function):
             raise AppError(
                 f"{name}: @transaction.atomic rolls nothing back in an async function. Remove `async`, or put the "
                 "transaction into a plain function and call that with sync_to_async"

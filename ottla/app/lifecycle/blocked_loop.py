@@ -1,11 +1,8 @@
 """Reports a program that blocks its event loop, and ends it if that does not stop."""
 
-import gc
 import linecache
 import logging
 import sys
-import threading
-from types import FrameType
 
 from ottla.app.handlers import function
 from ottla.app.lifecycle.process_end import OwnProcess
@@ -19,7 +16,6 @@ PROBES = 10
 """Checks per second, so that every block of 1.1 s is reported."""
 REPORT_AGAIN = 5
 """The next report follows when the loop has been blocked for this many times as long."""
-_READING_FRAMES = threading.Lock()
 
 
 class BlockedLoop:
@@ -68,23 +64,8 @@ class BlockedLoop:
 
 
 def position_of_thread(thread_id: int) -> str:
-    """Describe the line that another thread executes.
-
-    CPython 3.11 can collect garbage while it creates a frame object. A finalizer then lets the other thread run, and
-    the interpreter deadlocks (python/cpython#106883) or reads a frame that has ended. So the collector is paused.
-    """
-    with _READING_FRAMES:
-        was_enabled = gc.isenabled()
-        gc.disable()
-        try:
-            return _position(sys._current_frames().get(thread_id))  # noqa: SLF001
-        finally:
-            if was_enabled:
-                gc.enable()
-
-
-def _position(innermost: FrameType | None) -> str:
-    """Return the handler that a thread executes, and its line. Outside of handlers, return the innermost function."""
+    """Describe the handler that another thread executes, and its line, or else its innermost function."""
+    innermost = sys._current_frames().get(thread_id)  # noqa: SLF001
     reported = frame = innermost
     while frame is not None and frame.f_code.co_filename != function.__file__:
         reported, frame = frame, frame.f_back

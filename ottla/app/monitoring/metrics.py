@@ -40,14 +40,14 @@ class HandlerCounts(msgspec.Struct):
         self.calls[duration_ns.bit_length()] += 1
         self.total_ns += duration_ns
 
-    def add(self, other: "HandlerCounts") -> None:
+    def add(self, other: HandlerCounts) -> None:
         """Add the counts of another process."""
         self.add_past(other)
         self.in_flight += other.in_flight
         self.waiting += other.waiting
         self.is_outage |= other.is_outage
 
-    def add_past(self, other: "HandlerCounts") -> None:
+    def add_past(self, other: HandlerCounts) -> None:
         """Add what the handlers of another process have done, which remains true after it has ended."""
         self.processed += other.processed
         self.failed += other.failed

@@ -18,7 +18,7 @@ class Interval(NamedTuple):
     length: timedelta
 
     @classmethod
-    def of(cls, length: Duration) -> "Interval":
+    def of(cls, length: Duration) -> Interval:
         """Create it from the argument of `App.every`. Raises DurationError, and AppError for less than a second."""
         interval = cls(timedelta(milliseconds=milliseconds(length, "every(interval)")))
         if interval.length < SECOND:
@@ -48,12 +48,12 @@ class Cron(NamedTuple):
     zone: tzinfo
 
     @classmethod
-    def of(cls, expression: str, timezone: str) -> "Cron":
+    def of(cls, expression: str, timezone: str) -> Cron:
         """Create it from the arguments of `App.cron`. Raises AppError."""
         try:
             # UTC works without an installed database of time zones.
             cron = cls(expression, UTC if timezone == "UTC" else ZoneInfo(timezone))
-        except (KeyError, ValueError, OSError):
+        except KeyError, ValueError, OSError:
             raise AppError(
                 f"cron({expression!r}): there is no time zone {timezone!r}; write it as 'Europe/Berlin'. If this "
                 "machine has no time zones, `pip install tzdata` adds them"

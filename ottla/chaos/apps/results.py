@@ -67,7 +67,7 @@ def id_in(record: ConsumerRecord, place: AppResults) -> str:
 
     try:
         value = resolve_pointer(json.loads(text), place.pointer, None)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     return str(value)[:ERROR_MAX] if isinstance(value, str | int) and str(value).isprintable() else ""
 

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
@@ -23,7 +23,6 @@ POLL_RECORDS_MAX = 1000
 OFFSET_FETCH_FAILED = "Failed to fetch committed offsets"
 """After this error, librdkafka never starts to read the assigned partitions (its issue 5586)."""
 
-T = TypeVar("T")
 DeliveryReport = Future[tuple[Any, Any]]
 """The error or None, and the message."""
 
@@ -153,7 +152,7 @@ class KafkaWorkloadConsumer:
         return await look_up_in_thread(self._thread, lambda: [look_up(partition)[1] for partition in partitions])
 
 
-async def in_thread(executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
+async def in_thread[T](executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
     """Make a blocking call of the library. Raises ClientError."""
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, call)
@@ -163,6 +162,6 @@ async def in_thread(executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
         raise failure from error
 
 
-async def look_up_in_thread(executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
+async def look_up_in_thread[T](executor: ThreadPoolExecutor, call: Callable[[], T]) -> T:
     """Like `in_thread`, but repeat the call while a leader or coordinator moves, which the library does not do."""
     return await retry_while_unavailable(partial(in_thread, executor, call))

@@ -18,7 +18,7 @@ class Increment(NamedTuple):
     request_id: str
 
     @classmethod
-    def parse(cls, key: str, text: str) -> "Increment":
+    def parse(cls, key: str, text: str) -> Increment:
         """Return the increment of a record whose value is `text`."""
         value, request_id = text.split()
         return cls(key, int(value), request_id)

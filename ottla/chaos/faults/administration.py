@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
@@ -13,8 +12,6 @@ from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.common.wording import counted
 from ottla.errors import ErrorCode
-
-T = TypeVar("T")
 
 RETRY_S = 0.25
 TRANSFER_S = 1.0
@@ -155,7 +152,7 @@ async def _create_and_delete(injection: Injection, topic: str, partitions: int, 
     await _retry_request(injection, partial(admin.delete_topic, topic), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
-async def _retry_request(
+async def _retry_request[T](
     injection: Injection, request: Callable[[], Awaitable[T]], done: ErrorCode | None = None
 ) -> T | None:
     """Repeat a request while other faults make it fail. The error `done` means that an earlier attempt succeeded."""

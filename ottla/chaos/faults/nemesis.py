@@ -122,9 +122,7 @@ class Nemesis:
                 continue
             await self._wait_until(began + fault.at)
             due, rng = self._recorder.now(), random.Random(fault.seed)
-            if fault.is_exclusive:
-                await self._wait_for_active()
-                await self._wait_until(self._last_fault_end + SETTLE_S)
+            await self._let_metadata_settle(fault)
             is_exclusive = fault.is_exclusive or not self._scenario.overlap
             if (is_exclusive or was_exclusive) and not await self._wait_for_recovery():
                 return
@@ -151,6 +149,11 @@ class Nemesis:
                 began += self._recorder.now() - due
         await self._wait_until(began + self._scenario.seconds)
         await self._wait_for_recovery()
+
+    async def _let_metadata_settle(self, fault: PlannedFault) -> None:
+        if fault.is_exclusive:
+            await self._wait_for_active()
+            await self._wait_until(self._last_fault_end + SETTLE_S)
 
     async def _start_with_repeats(
         self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random

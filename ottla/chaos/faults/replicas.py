@@ -62,7 +62,7 @@ class DamageReplica(FaultKind):
             await injection.hold(POLL_S)
         return ""
 
-    async def _check_repair(self, injection: Injection, replica: "_Replica", evidence: str) -> str:
+    async def _check_repair(self, injection: Injection, replica: _Replica, evidence: str) -> str:
         """Wait for the repair, or record a violation. Returns the evidence with the outcome."""
         node, folder = replica.node, replica.folder
         if problem := await _wait_for_repair(injection, replica):
@@ -72,7 +72,7 @@ class DamageReplica(FaultKind):
         injection.owned.damaged_replicas.discard((node, folder))
         return evidence if injection.interrupted.is_set() else f"{evidence}; the replica was repaired"
 
-    async def _damage(self, injection: Injection, replica: "_Replica", damage: ReplicaDamage) -> str:
+    async def _damage(self, injection: Injection, replica: _Replica, damage: ReplicaDamage) -> str:
         """Damage the replica, and leave all nodes running. Returns what was changed, "" for nothing."""
         raise NotImplementedError
 
@@ -82,7 +82,7 @@ class Rot(DamageReplica):
 
     damages = ("flip", "zero")
 
-    async def _damage(self, injection: Injection, replica: "_Replica", damage: ReplicaDamage) -> str:
+    async def _damage(self, injection: Injection, replica: _Replica, damage: ReplicaDamage) -> str:
         evidence = await replica.damage(damage, {})
         await injection.read_topic(injection.recovery_s)
         return evidence
@@ -91,7 +91,7 @@ class Rot(DamageReplica):
 class DamageAtRestart(DamageReplica):
     """Damages a replica while its node is down."""
 
-    async def _damage(self, injection: Injection, replica: "_Replica", damage: ReplicaDamage) -> str:
+    async def _damage(self, injection: Injection, replica: _Replica, damage: ReplicaDamage) -> str:
         rng, earlier_files = injection.rng, await replica.files()
         # Tiering can empty the replica meanwhile, so only the damage that needs an earlier state waits.
         if damage == "roll-back":

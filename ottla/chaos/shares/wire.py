@@ -4,7 +4,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from ottla.chaos.clients.ports import ClientSetup, as_text
@@ -26,8 +26,6 @@ PAUSE_S = 0.1
 FETCH_WAIT_MS = 1000
 TIMEOUTS_S = 2.0, 7.0
 """With the longer one, a session outlasts the time for which a leader waits for its share coordinator."""
-
-R = TypeVar("R", share_fetch.ShareFetchResponse, share_acknowledge.ShareAcknowledgeResponse)
 
 
 class WireShareConsumer(SimGroupMember):
@@ -203,7 +201,7 @@ class _ShareSession:
             for partition, by_offset in types.items()
         }
 
-    async def _call(
+    async def _call[R: (share_fetch.ShareFetchResponse, share_acknowledge.ShareAcknowledgeResponse)](
         self, request: share_fetch.ShareFetchRequest | share_acknowledge.ShareAcknowledgeRequest, response_type: type[R]
     ) -> R:
         request.group_id, request.member_id = self._ids

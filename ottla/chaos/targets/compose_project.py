@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import PurePosixPath
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets import packet_loss
@@ -25,9 +25,6 @@ API_TIMEOUT_S = 120
 """Longer than the `stop_grace_period` of a node."""
 THREADS_MAX = 64
 """Each running command of a service needs a thread, and the end of a fault must not wait for one."""
-
-K = TypeVar("K")
-T = TypeVar("T")
 
 
 class ComposeProject:
@@ -87,12 +84,12 @@ class ComposeProject:
                     collected.extend(chunk)
         return ShellResult(self.api.exec_inspect(execution)["ExitCode"], bytes(output), bytes(errors))
 
-    async def in_thread(self, failure: str, call: Callable[[], T]) -> T:
+    async def in_thread[T](self, failure: str, call: Callable[[], T]) -> T:
         """Make a blocking call. `failure` begins the message of its error."""
         with docker_errors(failure):
             return await asyncio.get_running_loop().run_in_executor(self._threads, call)
 
-    async def inspect(self, containers: Mapping[K, str]) -> dict[K, Any]:
+    async def inspect[K](self, containers: Mapping[K, str]) -> dict[K, Any]:
         """Return the state of each container, as `docker inspect` does."""
         return await self.in_thread(
             "the containers were not inspected",

@@ -162,7 +162,7 @@ class ImpairedDisk:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._disk, name)
 
-    def open(self, path: str, *, create: bool = False) -> "_ImpairedFile":
+    def open(self, path: str, *, create: bool = False) -> _ImpairedFile:
         self._require_descriptor(path)
         return _ImpairedFile(self._disk.open(path, create=create), self)
 
@@ -170,7 +170,7 @@ class ImpairedDisk:
         self.require_readable(path)
         return self._disk.read_file(path)
 
-    async def sync(self, files: Sequence["_ImpairedFile"]) -> None:
+    async def sync(self, files: Sequence[_ImpairedFile]) -> None:
         # Call the disk first: it must get the files before their owner can close them.
         await self._disk.sync([file.file for file in files])
         try:
@@ -180,10 +180,10 @@ class ImpairedDisk:
                 self.on_failed_sync.run(file.file.path)
             raise
 
-    async def write_out(self, file: "_ImpairedFile") -> None:
+    async def write_out(self, file: _ImpairedFile) -> None:
         await self._disk.write_out(file.file)
 
-    async def read_in_thread(self, file: "_ImpairedFile", job: Callable[[], object]) -> object:
+    async def read_in_thread(self, file: _ImpairedFile, job: Callable[[], object]) -> object:
         return await self._disk.read_in_thread(file.file, job)
 
     async def write_atomic(self, path: str, data: Buffer) -> None:

@@ -32,7 +32,7 @@ class RunningTarget:
             try:
                 async with asyncio.timeout(REQUEST_TIMEOUT_S), logged_in(address_of(brokers[0])) as listener:
                     self.is_ottla = bool(await grpc_address(listener, brokers[:1]))
-            except (OSError, EOFError, WireError, NoBrokerError):
+            except OSError, EOFError, WireError, NoBrokerError:
                 # Such a cluster gets the longer limits of Apache Kafka. The health check reports a broker that is down.
                 self.is_ottla = False
 

@@ -112,7 +112,7 @@ class ServiceContainers:
         try:
             async with asyncio.timeout(timeout_s):
                 result = await self._project.in_thread(f"it has not run in {service}", execute)
-        except (TimeoutError, asyncio.CancelledError):
+        except TimeoutError, asyncio.CancelledError:
             await run_uncancelled(self._kill_command(service, bytes(output.partition(b"\n")[0])))
             raise
         first_line, _, rest = result.output.partition(b"\n")

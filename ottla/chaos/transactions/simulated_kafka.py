@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ottla.chaos.clients.simulated_kafka.producer import BACKOFF_MAX_S, BACKOFF_S, RETRIED
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
@@ -34,8 +34,6 @@ RETRIED_IN_TRANSACTIONS = RETRIED | {ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCod
 WITHHELD_SHARE = 0.1
 """This share of the late requests has not arrived before; the others are repeated."""
 LATE_REQUESTS_MAX = 8
-
-T = TypeVar("T")
 
 
 class _LateRequest(NamedTuple):
@@ -144,7 +142,7 @@ class SimTransactionalProducer:
         with suppress(ClientError):
             await self._send_once(request)
 
-    async def _retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _retry[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         def is_temporary(error: OttlaError) -> bool:
             self._needs_epoch |= isinstance(error, NoBrokerError)
             return error.code in RETRIED_IN_TRANSACTIONS

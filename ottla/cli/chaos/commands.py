@@ -67,7 +67,7 @@ def _exit_codes() -> Iterator[None]:
             raise
         echo(f"ottla: {error}", err=True)
         raise typer.Exit(2) from None
-    except (typer.Exit, typer.Abort, typer.BadParameter):
+    except typer.Exit, typer.Abort, typer.BadParameter:
         raise
     except Exception as error:  # noqa: BLE001 - it is printed
         traceback.print_exception(error)
@@ -77,7 +77,7 @@ def _exit_codes() -> Iterator[None]:
 
 def _seeded(
     name: str, seed: int | None, minutes: float | None, nodes: int | None, max_downtime_s: float | None = None
-) -> "ChaosScenario":
+) -> ChaosScenario:
     from ottla.chaos.scenario_files import load_scenario
 
     scenario = load_scenario(name)

@@ -70,9 +70,11 @@ def list_(
     from ottla.cli.handlers import dead_letters_output
     from ottla.dead_letters.dead_letters import DeadLetters
 
-    filters = _filter_arguments(topic, key, exception, since) | ({"status": None} if all_ else {})
+    filters = _filter_arguments(topic, key, exception, since)
+    if all_:
+        filters["status"] = None
 
-    async def work() -> "list[DeadLetterEntry]":
+    async def work() -> list[DeadLetterEntry]:
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
             return await dead_letters.find(**filters)
 
@@ -234,7 +236,7 @@ async def _decide(
             return await dead_letters.discard(entries, progress)
 
 
-async def _named(dead_letters: "OpenDeadLetters", numbers: Sequence[int]) -> "list[DeadLetterEntry]":
+async def _named(dead_letters: OpenDeadLetters, numbers: Sequence[int]) -> list[DeadLetterEntry]:
     entries = [(await dead_letters.dead_letter(number))[0] for number in numbers]
     for entry in entries:
         if entry.status is not DeadLetterStatus.WAITING:
@@ -242,7 +244,7 @@ async def _named(dead_letters: "OpenDeadLetters", numbers: Sequence[int]) -> "li
     return [entry for entry in entries if entry.status is DeadLetterStatus.WAITING]
 
 
-def _confirm(verdict: DeadLetterVerdict, group: str, entries: "Sequence[DeadLetterEntry]") -> None:
+def _confirm(verdict: DeadLetterVerdict, group: str, entries: Sequence[DeadLetterEntry]) -> None:
     topics = ", ".join(sorted({entry.origin.topic for entry in entries}))
     what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
     echo(f"{counted(len(entries), 'dead letter')} of group {group}, from {topics}, {what}.", err=True)

@@ -66,7 +66,7 @@ def shown(value: bytes | None) -> str:
         return _hexadecimal(value)
     try:
         return msgspec.json.format(text, indent=2)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return (
             text if all(character.isprintable() or character.isspace() for character in text) else _hexadecimal(value)
         )
@@ -102,7 +102,7 @@ def as_time(since_1970_ms: int) -> str:
     """Format a time in the local time zone. A record's timestamp may be beyond all dates; it then stays a number."""
     try:
         return f"{datetime.fromtimestamp(since_1970_ms // 1000, UTC).astimezone():%Y-%m-%dT%H:%M:%S}"
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return str(since_1970_ms)
 
 

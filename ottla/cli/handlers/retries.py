@@ -45,7 +45,7 @@ def list_(
     from ottla.cli.handlers import retries_output
     from ottla.dead_letters.pending_retries import pending_retries
 
-    async def work() -> "list[PendingRetry]":
+    async def work() -> list[PendingRetry]:
         async with pending_retries(group, bootstrap) as retries:
             return await _find(retries, None, topic, partition)
 
@@ -127,7 +127,7 @@ def give_up(
     """
     from ottla.dead_letters.pending_retries import pending_retries
 
-    async def work() -> "tuple[int, list[PendingRetry]]":
+    async def work() -> tuple[int, list[PendingRetry]]:
         async with pending_retries(group, bootstrap) as retries:
             selected = await _find(retries, number, topic, partition)
             if len(selected) > 1 and not yes:
@@ -149,8 +149,8 @@ def give_up(
 
 
 async def _find(
-    retries: "PendingRetries", numbers: Sequence[int] | None, topic: str, partition: int
-) -> "list[PendingRetry]":
+    retries: PendingRetries, numbers: Sequence[int] | None, topic: str, partition: int
+) -> list[PendingRetry]:
     """Return the matching records; with numbers, exactly one for each. Raises RetryNotFoundError."""
     from ottla.dead_letters.errors import RetryNotFoundError
 

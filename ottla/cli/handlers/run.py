@@ -54,7 +54,7 @@ def run(
     raise typer.Exit(runner.run(_serve_in_workers(app, workers, reload=reload, http=http)))
 
 
-async def _serve_in_workers(target: str, workers: int, *, reload: bool, http: str) -> "ExitCode":
+async def _serve_in_workers(target: str, workers: int, *, reload: bool, http: str) -> ExitCode:
     from ottla.cli.handlers.reloader import Reloader
     from ottla.cli.handlers.worker_pool import ServedApp, WorkerPool
 

@@ -60,7 +60,7 @@ class WorkerProcess:
         """The last state that the process has reported."""
 
     @classmethod
-    async def start(cls, target: str) -> "WorkerProcess":
+    async def start(cls, target: str) -> WorkerProcess:
         """Start a process that loads the app."""
         process = ChildProcess.spawn("-m", "ottla.cli.handlers.worker", target)
         return cls(process, *await asyncio.open_connection(sock=process.connection, limit=REPORT_MAX_BYTES))
@@ -95,7 +95,7 @@ class WorkerProcess:
         self._writer.write(REPORT)
         try:
             line = await self._reader.readuntil()
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             self.last = structs.replace(self.last, health=Health(live=True, ready=False, reason="a process has ended"))
         else:
             self.last = msgspec.json.decode(line, type=AppReport)

@@ -56,7 +56,7 @@ async def grpc_listeners(bootstrap: str, timeout_s: float = TIMEOUT_S) -> str:
         try:
             async with asyncio.timeout(timeout_s):
                 listener, cluster_id = await _resolve(address)
-        except (ConnectionResetError, BrokenPipeError, ssl.SSLError):
+        except ConnectionResetError, BrokenPipeError, ssl.SSLError:
             # A gRPC listener with TLS ends connections that do not announce HTTP/2.
             addresses.append(address)
         except ConnectionAbortedError as error:
@@ -65,7 +65,7 @@ async def grpc_listeners(bootstrap: str, timeout_s: float = TIMEOUT_S) -> str:
         except OSError as error:
             has_timed_out |= isinstance(error, TimeoutError)
             silent.append(f"{address}: {error.strerror or str(error) or 'no response in time'}")
-        except (WireError, asyncio.IncompleteReadError, struct.error, ValueError):
+        except WireError, asyncio.IncompleteReadError, struct.error, ValueError:
             addresses.append(address)
         else:
             if problem := await _grpc_problem(listener.address, cluster_id):

@@ -93,7 +93,7 @@ class RequestedAcls(NamedTuple):
                         acls[acl.SerializeToString()] = acl
         return list(acls.values())
 
-    def _names(self, kind: "pb.AclResourceType.ValueType") -> list[str]:
+    def _names(self, kind: pb.AclResourceType.ValueType) -> list[str]:
         return [name for resource_type, name in self.resources if resource_type == kind]
 
     def _check(self) -> None:

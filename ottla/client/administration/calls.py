@@ -1,7 +1,6 @@
 """Sends the requests of AdminService to the right nodes."""
 
 from collections.abc import Callable
-from typing import TypeAlias, TypeVar
 
 import grpc.aio
 
@@ -17,9 +16,9 @@ STORE_TIMEOUT_S = 300.0
 REPAIR_TIMEOUT_S = 600.0
 """A repair rewrites a whole segment."""
 
-Request = TypeVar("Request")
-Reply = TypeVar("Reply")
-Method: TypeAlias = "Callable[[admin_pb2_grpc.AdminServiceAsyncStub], grpc.aio.UnaryUnaryMultiCallable[Request, Reply]]"
+type Method[Request, Reply] = Callable[
+    [admin_pb2_grpc.AdminServiceAsyncStub], grpc.aio.UnaryUnaryMultiCallable[Request, Reply]
+]
 
 
 class AdminCalls:
@@ -28,12 +27,8 @@ class AdminCalls:
     def __init__(self, view: ClusterView) -> None:
         self.view = view
 
-    async def ask(
-        self,
-        method: "Method[Request, Reply]",
-        request: Request,
-        timeout_s: float = TIMEOUT_S,
-        node_id: int | None = None,
+    async def ask[Request, Reply](
+        self, method: Method[Request, Reply], request: Request, timeout_s: float = TIMEOUT_S, node_id: int | None = None
     ) -> Reply:
         """Return the reply of the first node that responds, or of `node_id`."""
         self.view.check_cluster()
@@ -44,14 +39,14 @@ class AdminCalls:
         except grpc.aio.AioRpcError as error:
             raise BrokerError.of_call(error) from error
 
-    async def ask_node(self, method: "Method[Request, Reply]", request: Request, node_id: int) -> Reply:
+    async def ask_node[Request, Reply](self, method: Method[Request, Reply], request: Request, node_id: int) -> Reply:
         """Look up the address of a node, and return its reply."""
         if node_id not in self.view.addresses:
             await self.view.refresh([])
         self.view.channel_to(node_id)
         return await self.ask(method, request, node_id=node_id)
 
-    async def ask_all(self, method: "Method[Request, Reply]", request: Request) -> list[Reply]:
+    async def ask_all[Request, Reply](self, method: Method[Request, Reply], request: Request) -> list[Reply]:
         """Return the replies of all brokers that are not fenced."""
 
         async def ask_once() -> list[Reply]:

@@ -3,13 +3,11 @@
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.client.errors import ClientError
 from ottla.client.forks import process
 from ottla.common.clock import RealTimeLoop
-
-T = TypeVar("T")
 
 
 class BackgroundLoop:
@@ -32,7 +30,7 @@ class BackgroundLoop:
                 self._thread.start()
             return self._loop
 
-    def run_blocking(self, work: Coroutine[Any, Any, T]) -> T:
+    def run_blocking[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the loop's thread and wait for its result. An interrupt cancels it. Raises ForkedError,
         and ClientError within that thread, which would wait for itself.
         """
@@ -61,7 +59,7 @@ class BackgroundLoop:
             self.run_blocking(call_in_loop(what))
 
 
-async def call_in_loop(make: Callable[[], T]) -> T:
+async def call_in_loop[T](make: Callable[[], T]) -> T:
     """Create an object that must be created in the loop's thread."""
     return make()
 

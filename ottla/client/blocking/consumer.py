@@ -139,7 +139,7 @@ class Consumer:
         """Lose no records if Ctrl-C or a signal handler raises after they were taken, before the program has them."""
         try:
             yield
-        except (GeneratorExit, ClientError):
+        except GeneratorExit, ClientError:
             raise
         except BaseException:
             background.call(self._client.rewind_last_poll)

@@ -190,7 +190,7 @@ class Handover:
         future.sent(delivery)
         return True
 
-    def _settle(self, batch: Batch, _: "asyncio.Future[Any]") -> None:
+    def _settle(self, batch: Batch, _: asyncio.Future[Any]) -> None:
         self._sent.remove(batch)
         self._pending_futures.settle(batch)
         self._release_memory(batch.count * FUTURE_BYTES)

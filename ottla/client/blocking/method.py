@@ -2,16 +2,14 @@
 
 from collections.abc import Callable, Coroutine
 from functools import wraps
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, cast
 
 from ottla.client.blocking.background_loop import background
 
-ClientT = TypeVar("ClientT")
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def blocking(method: Callable[Concatenate[ClientT, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+def blocking[ClientT, **P, T](
+    method: Callable[Concatenate[ClientT, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
     """Return a method that runs `method` of `self._client` in the background thread and waits for its result."""
 
     @wraps(method)
@@ -21,6 +19,8 @@ def blocking(method: Callable[Concatenate[ClientT, P], Coroutine[Any, Any, T]]) 
     return call
 
 
-def settings_of(model: Callable[P, object]) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
+def settings_of[**P](
+    model: Callable[P, object],
+) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
     """Give a constructor that passes its arguments on to an asyncio client the parameters and types of that client."""
     return wraps(cast("Any", model).__init__, assigned=("__annotations__",))

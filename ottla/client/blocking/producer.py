@@ -62,7 +62,7 @@ class Producer:
         timestamp_ms: int | None = None,
         deliver_at: datetime | None = None,
         delay: Duration | None = None,
-    ) -> "Future[RecordMetadata]":
+    ) -> Future[RecordMetadata]:
         """Queue a record. Its future returns the partition and offset.
 
         Waits like `ottla.Producer.send`, and raises the same errors.
@@ -80,7 +80,7 @@ class Producer:
         headers: Sequence[Header],
         timestamp_ms: int | None,
         due: DeliveryTime | None = None,
-    ) -> "Future[RecordMetadata]":
+    ) -> Future[RecordMetadata]:
         key, value, headers = copied_parts(key, value, headers)
         if tracing.is_active:
             self._producer.checked_size(key, value, headers)

@@ -19,14 +19,14 @@ class PendingFutures:
     runs while it is held.
     """
 
-    def __init__(self, lock: "threading.RLock", unreported: UnreportedFailures, hurry: Callable[[], None]) -> None:
+    def __init__(self, lock: threading.RLock, unreported: UnreportedFailures, hurry: Callable[[], None]) -> None:
         self.lock = lock
         self.hurry = hurry
         """Has the queued records passed on at once, because the program may be about to wait for one."""
         self.unreported = unreported
         self._waiting: dict[Batch, list[SentRecord]] = {}
 
-    def add(self, record: "SentRecord", batch: Batch) -> None:
+    def add(self, record: SentRecord, batch: Batch) -> None:
         """Register a future that waits for a batch. Requires `lock`."""
         self._waiting.setdefault(batch, []).append(record)
 

@@ -93,7 +93,7 @@ class ValueStore:
         return value, tuple(header for header in record.headers if header[0] != HEADER)
 
 
-async def _get(objects: "LimitedStore", check: ClaimCheck) -> memoryview:
+async def _get(objects: LimitedStore, check: ClaimCheck) -> memoryview:
     """Return a stored value. Raises MissingObjectError only if the store is there, and ObjectStoreError."""
     from ottla.object_store.folder import FolderStore
     from ottla.object_store.store import MissingObjectError
@@ -106,7 +106,7 @@ async def _get(objects: "LimitedStore", check: ClaimCheck) -> memoryview:
         raise
 
 
-def _open(url: str) -> "LimitedStore":
+def _open(url: str) -> LimitedStore:
     from ottla.object_store.limited_store import LimitedStore
     from ottla.object_store.opening import open_store
 

@@ -17,7 +17,7 @@ class DeliveryTime(NamedTuple):
     delay_s: float | None = None
 
     @classmethod
-    def of(cls, deliver_at: datetime | None, delay: Duration | None) -> "DeliveryTime | None":
+    def of(cls, deliver_at: datetime | None, delay: Duration | None) -> DeliveryTime | None:
         """Create it from the arguments of `send`; None for immediate delivery. Raises ClientError and
         DurationError for invalid ones.
         """

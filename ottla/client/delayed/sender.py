@@ -59,7 +59,7 @@ class _Sent(NamedTuple):
     batch: Batch
     key_partition: int | None
 
-    def goes_with(self, first: "_Sent") -> bool:
+    def goes_with(self, first: _Sent) -> bool:
         """Return whether both records fit into one request. It has one time, and only for a single partition does a
         refusal mean that nothing was stored.
         """
@@ -220,7 +220,7 @@ class DelayedSender:
         loop = asyncio.get_running_loop()
         first, since_s = together[0].record, together[0].batch.created_s
 
-        async def attempt(stub: "messaging_pb2_grpc.MessagingServiceAsyncStub", timeout_s: float) -> pb.PublishResponse:
+        async def attempt(stub: messaging_pb2_grpc.MessagingServiceAsyncStub, timeout_s: float) -> pb.PublishResponse:
             nonlocal in_doubt
             try:
                 return await stub.Publish(request, timeout=timeout_s)

@@ -15,17 +15,15 @@ import inspect
 import weakref
 from collections.abc import Iterable, Iterator, Sequence
 from types import FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.client.records import ConsumerRecord, TopicPartition
-
-T = TypeVar("T")
 
 _DROPS_ITERATOR = ("POP_TOP", "POP_ITER")
 """The instructions with which `break` and `return` drop an iterator."""
 
 
-class PolledList(list[T]):
+class PolledList[T](list[T]):
     """A list that notes how far it was iterated."""
 
     unfinished_at: int | None = None
@@ -61,13 +59,13 @@ class LastPoll:
         self._returned, self._handed_out, self._is_in_loop, self._has_failed = returned, None, in_loop, False
         self._sought.clear()
 
-    def hand_out(self, returned: Sequence[T]) -> list[T]:
+    def hand_out[T](self, returned: Sequence[T]) -> list[T]:
         """Do the same as `note`, and return the list for the program."""
         self.note(returned)
         self._handed_out = handed_out = PolledList(returned)
         return handed_out
 
-    def watch_loop(self, iterator: T) -> T:
+    def watch_loop[T](self, iterator: T) -> T:
         """Return the iterator of a loop over the consumer, and notice how the program leaves that loop."""
         self._loop = weakref.ref(iterator, self._note_end_of_loop)
         return iterator

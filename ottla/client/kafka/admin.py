@@ -5,7 +5,7 @@ A client library does not let its caller choose the broker, and would wait for o
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.client.consumer_protocol import read_partitions
 from ottla.client.group_description import GroupDescription, MemberDescription
@@ -33,13 +33,13 @@ EARLIEST, LATEST = -2, -1
 _TIMEOUT_MS = int(REQUEST_TIMEOUT_S * 1000)
 _TOPIC_RESOURCE = 2
 
-R = TypeVar("R", bound=Response)
-
 
 class KafkaAdmin(KafkaClient):
     """Sends each request once. An error in the response raises BrokerError, whose message names the subject."""
 
-    async def ask(self, node: int, request: Request, response_type: type[R], version: int, subject: str) -> R:
+    async def ask[R: Response](
+        self, node: int, request: Request, response_type: type[R], version: int, subject: str
+    ) -> R:
         """Send a request that may take long. Raises the error of the whole response, but not those of its parts."""
         response = await self.call(node, request, response_type, version, REQUEST_TIMEOUT_S)
         _check(response, subject)

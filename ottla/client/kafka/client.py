@@ -3,7 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.connection import BrokerConnection
@@ -20,8 +20,6 @@ REQUEST_TIMEOUT_S = 15.0
 METADATA_VERSION = 7
 GROUP_KEY, TRANSACTION_KEY = 0, 1
 """The key types of FindCoordinator."""
-
-R = TypeVar("R", bound=Response)
 
 
 class KafkaSockets(Protocol):
@@ -63,7 +61,7 @@ class KafkaClient:
         """Open a connection that belongs to the caller. Raises OSError."""
         return await self._connect(self.addresses[node])
 
-    async def call(
+    async def call[R: Response](
         self, node: int, request: Request, response_type: type[R], version: int, timeout_s: float | None = None
     ) -> R:
         """Send a request and return its response, whose error codes the caller checks. Raises NoBrokerError."""

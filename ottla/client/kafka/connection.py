@@ -5,7 +5,6 @@ import ssl
 import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from typing import TypeVar
 
 from ottla.wire.codec import decode, encode
 from ottla.wire.errors import WireError
@@ -17,8 +16,6 @@ _LENGTH = struct.Struct(">i")
 _HEAD = struct.Struct(">hhi")
 _CORRELATION = 7
 _TLS_ALERT = 0x1503
-
-R = TypeVar("R", bound=Response)
 
 
 class TlsAlertError(WireError):
@@ -45,7 +42,7 @@ class BrokerConnection:
             # Closing TLS would wait for the broker's confirmation, and the program may end before that.
             self._writer.transport.abort()
 
-    async def call(self, request: Request, response: type[R], version: int) -> R:
+    async def call[R: Response](self, request: Request, response: type[R], version: int) -> R:
         """Send a request and return the response. Raises WireError, IncompleteReadError, ConnectionError."""
         self.write_request(request, version)
         await self._writer.drain()
@@ -58,7 +55,7 @@ class BrokerConnection:
         body = head + (b"\x00" if flexible else b"") + encode(request, version, flexible)
         self._writer.write(_LENGTH.pack(len(body)) + body)
 
-    async def read_response(self, request: type[Request], response: type[R], version: int) -> R:
+    async def read_response[R: Response](self, request: type[Request], response: type[R], version: int) -> R:
         """Return the response to the oldest unanswered request. Raises as `call` does."""
         flexible = version >= request.FLEXIBLE
         (size,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))

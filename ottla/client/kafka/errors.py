@@ -1,7 +1,7 @@
 """Turns the error codes of the Kafka protocol into exceptions, and retries requests after the retriable ones."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ottla.client.errors import BrokerError
 from ottla.common.backoff import Backoff
@@ -27,8 +27,6 @@ RETRIABLE = frozenset(
 )
 """After these errors the broker has not carried out the request, and a retry may succeed."""
 
-T = TypeVar("T")
-
 
 def raise_for_code(code: int, message: str | None, subject: str) -> None:
     """Raise BrokerError for every code but 0. Its message begins with the subject of the request."""
@@ -44,6 +42,6 @@ def broker_error(code: int, message: str | None, subject: str) -> BrokerError:
     return BrokerError(common_pb2.Error(code=known_code, message=text, retriable=code in RETRIABLE))
 
 
-async def retry_while_unavailable(attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_while_unavailable[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """Repeat an attempt while it fails with a retriable error. Raises the last error after `RETRY_TIMEOUT_S`."""
     return await Backoff(RETRY_BACKOFF_S).retry(attempt, RETRY_TIMEOUT_S)

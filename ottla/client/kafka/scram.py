@@ -29,7 +29,7 @@ async def log_in_with_scram(
     try:
         fields = dict(field.split("=", 1) for field in challenge.split(","))
         both_nonces, salt, iterations = fields["r"], b64decode(fields["s"], validate=True), int(fields["i"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise AuthenticationError(address, "the server's SCRAM challenge is malformed") from None
     if not both_nonces.startswith(nonce) or "m" in fields:
         raise AuthenticationError(address, "the server's SCRAM challenge does not answer this login")

@@ -17,12 +17,7 @@ _TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
 
 def allowing_acls(
-    principal: str,
-    operations: Iterable[str],
-    kind: "pb.AclResourceType.ValueType",
-    name: str,
-    *,
-    prefixed: bool = False,
+    principal: str, operations: Iterable[str], kind: pb.AclResourceType.ValueType, name: str, *, prefixed: bool = False
 ) -> list[pb.Acl]:
     """Return ACLs that allow operations, such as "read", from all hosts. Raises ValueError for an unknown one."""
     return [
@@ -39,7 +34,7 @@ def allowing_acls(
     ]
 
 
-def acl_operation(name: str) -> "pb.AclOperation.ValueType":
+def acl_operation(name: str) -> pb.AclOperation.ValueType:
     """Return an operation by its name: describe-configs, DESCRIBE_CONFIGS or DescribeConfigs. Raises ValueError."""
     known = {
         candidate.removeprefix("ACL_OPERATION_").lower(): value for candidate, value in pb.AclOperation.items() if value

@@ -28,7 +28,7 @@ _TOKEN = re.compile(r"[A-Za-z0-9._~+/-]+=*")
 class ClientCredentials:
     """Holds what a client needs to open connections and to log in. It never changes; a renewal replaces it."""
 
-    def __init__(self, settings: Mapping[str, Secret], earlier: "ClientCredentials | None" = None) -> None:
+    def __init__(self, settings: Mapping[str, Secret], earlier: ClientCredentials | None = None) -> None:
         """Read the files that the settings name.
 
         Raises ClientConfigError, CertificateError.

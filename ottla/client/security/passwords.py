@@ -10,14 +10,14 @@ ITERATIONS_MIN, ITERATIONS_MAX = 4096, 16384
 SALT_BYTES = 24
 
 
-def scram_mechanism(name: str) -> "pb.ScramMechanism.ValueType":
+def scram_mechanism(name: str) -> pb.ScramMechanism.ValueType:
     """Return a mechanism by its name in SASL. Raises ValueError."""
     if name.upper() not in MECHANISMS:
         raise ValueError(f"there is no mechanism {name!r}: use {' or '.join(MECHANISMS)}")
     return MECHANISMS[name.upper()]
 
 
-def mechanism_name(mechanism: "pb.ScramMechanism.ValueType") -> str:
+def mechanism_name(mechanism: pb.ScramMechanism.ValueType) -> str:
     """Return a mechanism's name in SASL."""
     return pb.ScramMechanism.Name(mechanism).replace("_MECHANISM", "").replace("_", "-")
 

@@ -40,7 +40,7 @@ async def describe_hold(view: ClusterView, partition: TopicPartition, offset: in
             node_id=view.leader(*partition).node_id,
         )
         name = next((described.waits_for.transactional_id for described in response.positions), "")
-    except (ClientError, grpc.aio.AioRpcError):
+    except ClientError, grpc.aio.AioRpcError:
         # The partition and the offset identify it, too.
         name = ""
     transaction = f"the open transaction {name!r}" if name else "an open transaction"

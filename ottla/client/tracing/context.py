@@ -53,7 +53,7 @@ class Tracing:
         return [*headers, *context]
 
     @contextmanager
-    def processing(self, group: str, records: "Sequence[TracedRecord]") -> Iterator[list[BaseException]]:
+    def processing(self, group: str, records: Sequence[TracedRecord]) -> Iterator[list[BaseException]]:
         """Enclose a handler's call. Add the exceptions that it does not raise itself to the result."""
         if self.spans is not None:
             with self.spans.process(group, records) as errors:

@@ -42,7 +42,7 @@ class TracedRecord(Protocol):
         ...
 
 
-def configured_spans() -> "Spans | None":
+def configured_spans() -> Spans | None:
     """Return None if the program has no tracer provider, because spans would then have no effect."""
     return None if isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider) else Spans()
 

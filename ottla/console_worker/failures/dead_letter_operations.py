@@ -128,22 +128,16 @@ class DeadLetterOperations:
         return ChangeResult()
 
     @route("POST", "/groups/{group}/dead-letters/redrive")
-    def redrive_dead_letters(
-        self, _caller: Caller, request: DeadLetterSelection
-    ) -> AsyncGenerator[DecisionProgress, None]:
+    def redrive_dead_letters(self, _caller: Caller, request: DeadLetterSelection) -> AsyncGenerator[DecisionProgress]:
         """Process dead letters again, each once and those of a key in order. An interrupted request can be repeated."""
         return self._decide(request, is_redrive=True)
 
     @route("POST", "/groups/{group}/dead-letters/discard")
-    def discard_dead_letters(
-        self, _caller: Caller, request: DeadLetterSelection
-    ) -> AsyncGenerator[DecisionProgress, None]:
+    def discard_dead_letters(self, _caller: Caller, request: DeadLetterSelection) -> AsyncGenerator[DecisionProgress]:
         """Discard dead letters. Records that wait for them are then processed."""
         return self._decide(request, is_redrive=False)
 
-    async def _decide(
-        self, selection: DeadLetterSelection, *, is_redrive: bool
-    ) -> AsyncGenerator[DecisionProgress, None]:
+    async def _decide(self, selection: DeadLetterSelection, *, is_redrive: bool) -> AsyncGenerator[DecisionProgress]:
         """Read the whole topic: a summary may lack the oldest dead letters, which must be redriven first."""
         async with DeadLetters(selection.group, bootstrap=self._bootstrap) as dead_letters:
             numbers = None if selection.numbers is None else set(selection.numbers)

@@ -7,7 +7,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -85,9 +85,6 @@ class RetryLogSummary(LogSummary):
             self.state.read(record.offset, record.key, mark, record.value)
 
 
-SummaryT = TypeVar("SummaryT", DeadLetterLogSummary, RetryLogSummary)
-
-
 class LogCoverage(Struct):
     """What a response lacks.
 
@@ -107,7 +104,7 @@ class LogAccess(NamedTuple):
     logs: Logs
 
 
-class LogSummaries(Generic[SummaryT]):
+class LogSummaries[SummaryT: (DeadLetterLogSummary, RetryLogSummary)]:
     """Owns the summaries of one kind. All users share them, but a request gets only those that its caller may read."""
 
     def __init__(self, kind: type[SummaryT]) -> None:

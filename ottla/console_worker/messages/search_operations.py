@@ -63,7 +63,7 @@ class MessageSearchOperations:
     @route("GET", "/topics/{topic}/messages")
     async def search_messages(
         self, caller: Caller, request: MessageSearchRequest
-    ) -> AsyncGenerator[MessageSearchEvent, None]:
+    ) -> AsyncGenerator[MessageSearchEvent]:
         """Search a topic, and report matches and progress. It ends at the limit, at the end, or after ten minutes."""
         loop = asyncio.get_running_loop()
         matcher = RecordMatcher(request, self._viewer)
@@ -97,7 +97,7 @@ class MessageSearchOperations:
                 )
 
     @route("GET", "/topics/{topic}/messages/tail")
-    async def tail_messages(self, caller: Caller, request: MessageSelection) -> AsyncGenerator[MessageTailEvent, None]:
+    async def tail_messages(self, caller: Caller, request: MessageSelection) -> AsyncGenerator[MessageTailEvent]:
         """Report the new matches of a topic four times a second, without end."""
         with self._count_reader(caller):
             consumer = Consumer(
@@ -123,7 +123,7 @@ class MessageSearchOperations:
 
     async def _chunks(
         self, caller: Caller, request: MessageDownloadRequest, file: CsvFile | DecodedFile
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         matcher = RecordMatcher(request, self._viewer)
         yield_budget = YieldBudget()
         async with self._open_scan(caller, request, matcher) as scan:

@@ -76,7 +76,7 @@ class TopicTail:
         try:
             async with asyncio.timeout(LOOKUP_S):
                 await self._admin.offsets(dict.fromkeys(self._consumer.assignment, OffsetSpec.LATEST))
-        except (TimeoutError, NoBrokerError):
+        except TimeoutError, NoBrokerError:
             self._is_stalled = True
         else:
             self._is_stalled = False

@@ -47,7 +47,7 @@ class Attempts(NamedTuple):
         """The number of calls that count towards the limit."""
         return self.calls - self.excused
 
-    def before_call(self, now_ms: int, due_ms: int, *, alone: bool, crashes: int) -> "Attempts":
+    def before_call(self, now_ms: int, due_ms: int, *, alone: bool, crashes: int) -> Attempts:
         """Return what to store before the handler is called. It applies if the process ends before the handler."""
         return self._replace(
             calls=self.calls + 1,
@@ -57,16 +57,16 @@ class Attempts(NamedTuple):
             crashes=crashes,
         )
 
-    def after_failure(self, now_ms: int, reason: str) -> "Attempts":
+    def after_failure(self, now_ms: int, reason: str) -> Attempts:
         """Return the attempts after the handler has raised an exception."""
         failed_ms = now_ms if self.failed_ms < 0 else self.failed_ms
         return self._replace(calls=self.calls + 1, how="", failed_ms=failed_ms, crashes=0, reason=reason)
 
-    def after_abandon(self, reason: str, *, alone: bool) -> "Attempts":
+    def after_abandon(self, reason: str, *, alone: bool) -> Attempts:
         """Return the attempts after a consumer has ended with the record. That counts only if it had no other one."""
         return self._replace(calls=self.calls + 1, how=ABANDONED, excused=self.excused + (not alone), reason=reason)
 
-    def for_next_owner(self) -> "Attempts":
+    def for_next_owner(self) -> Attempts:
         """Return the attempts as the next owner of the partition counts them.
 
         If the last call ended with its process, it counts only if the record ran alone.

@@ -217,7 +217,7 @@ def _origin(by_name: Mapping[str, bytes | None]) -> RecordOrigin | None:
             _text(by_name, f"{PREFIX}original-consumer-group"),
             _text(by_name, f"{PREFIX}original-topic-id"),
         )
-    except (KeyError, struct.error):
+    except KeyError, struct.error:
         return None
 
 

@@ -109,7 +109,7 @@ def decode(committed: int, metadata: str) -> Sequence[OffsetRange]:
     metadata = with_repeated_offset(committed, metadata)
     try:
         numbers = _numbers(base64.b64decode(metadata.removeprefix(_prefix(committed)).partition(";")[0], validate=True))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return ()
     spans = []
     at = committed

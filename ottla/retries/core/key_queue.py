@@ -50,7 +50,6 @@ class RecordState(Enum):
 
 IN_MEMORY, COPYING, IN_RETRY_LOG = RecordStage
 WAITING, STARTING, RUNNING, UNACKNOWLEDGED, GIVEN_UP, RESOLVING = RecordState
-# In Python 3.11, `RecordState.WAITING` takes nine times as long as a global variable, and each record needs many.
 
 
 class AfterDeadLetter(Enum):
@@ -67,7 +66,7 @@ class PendingRecord(msgspec.Struct, eq=False):
 
     offset: int
     """In the source topic. It identifies the record in every stage."""
-    queue: "KeyQueue"
+    queue: KeyQueue
     state: RecordState = WAITING
     stage: RecordStage = IN_MEMORY
     place: RecordLocation | None = None

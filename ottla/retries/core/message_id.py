@@ -65,7 +65,7 @@ def _previous_position(
         return position
     try:
         return _origin(topic, fields)
-    except (KeyError, struct.error):
+    except KeyError, struct.error:
         return position
 
 

@@ -2,15 +2,12 @@
 
 from collections.abc import Hashable
 from itertools import count
-from typing import Generic, TypeVar
-
-T = TypeVar("T", bound=Hashable)
 
 OLDEST_EVERY = 10
 """While several priorities wait, one in this many turns goes to the item that has waited longest."""
 
 
-class PriorityQueue(Generic[T]):
+class PriorityQueue[T: Hashable]:
     """Holds each item once. Items of the same priority leave in the order of their arrival."""
 
     def __init__(self) -> None:

@@ -29,7 +29,7 @@ class ProcessCalls:
         self.alone: PartitionCalls | None = None
         """The partition that has blocked all other calls, because one of its records must run alone."""
 
-    def join(self, changed: Wakeable | None = None) -> "PartitionCalls":
+    def join(self, changed: Wakeable | None = None) -> PartitionCalls:
         """Add a partition. `changed` is set when it may begin more calls."""
         joined = PartitionCalls(self, changed)
         self.partitions.append(joined)

@@ -159,7 +159,7 @@ def read(headers: Sequence[Header]) -> RetryLogRecord | None:
     try:
         formats.RETRY_LOG_RECORD.check(int(fields.get("version") or 1), "a retry log")
         return _mark({name: (value or b"").decode() for name, value in fields.items()})
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         # A user may have written to the log by hand.
         return None
 

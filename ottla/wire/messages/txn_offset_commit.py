@@ -40,7 +40,7 @@ class TxnOffsetCommitRequest(Request):
     group_id: str = ""
     producer_id: int = 0
     producer_epoch: int = 0
-    generation_id: int = -1
+    generation_id_or_member_epoch: int = -1
     member_id: str = ""
     group_instance_id: str | None = None
     topics: tuple[TxnOffsetCommitRequestTopic, ...] = ()
@@ -53,7 +53,7 @@ class TxnOffsetCommitRequest(Request):
         Field("group_id", "string", 0, 5),
         Field("producer_id", "int64", 0, 5),
         Field("producer_epoch", "int16", 0, 5),
-        Field("generation_id", "int32", 3, 5),
+        Field("generation_id_or_member_epoch", "int32", 3, 5),
         Field("member_id", "string", 3, 5),
         Field("group_instance_id", "string", 3, 5, nullable_since=3),
         Field("topics", "struct", 0, 5, array=True, item=TxnOffsetCommitRequestTopic),

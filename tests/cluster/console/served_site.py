@@ -64,7 +64,7 @@ class SampleRoutes:
         raise AssertionError
 
     @route("GET", "/events")
-    async def send_events(self, _caller: Caller, request: SampleText) -> AsyncGenerator[SampleText, None]:
+    async def send_events(self, _caller: Caller, request: SampleText) -> AsyncGenerator[SampleText]:
         async for chunk in self._chunks(request.text):
             yield SampleText(chunk.decode())
 
@@ -72,7 +72,7 @@ class SampleRoutes:
     async def send_file(self, _caller: Caller, request: SampleText) -> Download:
         return Download('a"\r\nb.txt', "text/plain", self._chunks(request.text))
 
-    async def _chunks(self, ending: str) -> AsyncGenerator[bytes, None]:
+    async def _chunks(self, ending: str) -> AsyncGenerator[bytes]:
         try:
             if ending != "refuse":
                 yield b"one"

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.virtual_time
 class Sleeper:
     """Notes when it was woken."""
 
-    def __init__(self, ended: list[tuple[float, "Sleeper"]], until_s: float = 0.0) -> None:
+    def __init__(self, ended: list[tuple[float, Sleeper]], until_s: float = 0.0) -> None:
         self.until_s = until_s
         self._ended = ended
 

@@ -208,7 +208,7 @@ class Lab:
         self.wall_ms += end - self.now_ms
         self.now_ms = end
 
-    def reload(self) -> "Lab":
+    def reload(self) -> Lab:
         """Return the next coordinator, loaded from the committed records after encoding and decoding them."""
         lab = Lab(seed=2)
         lab.settings = self.settings

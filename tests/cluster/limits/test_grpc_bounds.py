@@ -120,7 +120,7 @@ def test_an_aborted_call_leaves_nothing_to_the_garbage_collector(request_type: t
             self.error = grpc.aio.AbortError()
             raise self.error
 
-    async def call() -> "weakref.ref[Keeping]":
+    async def call() -> weakref.ref[Keeping]:
         context = Keeping()
         found = weakref.ref(context)
         calling = serve(request_type(), refuse, context)

@@ -19,7 +19,7 @@ CALM_S = 5.0
 class _Idle(grpc.GenericRpcHandler):
     """Accepts a stream and sends nothing."""
 
-    def service(self, _details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
+    def service(self, _details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[bytes, bytes] | None:
         async def handle(_requests: object, _context: object) -> None:
             await asyncio.get_running_loop().create_future()
 

@@ -43,7 +43,7 @@ class Wire(asyncio.Transport):
     def writelines(self, list_of_data: Iterable[Any]) -> None:
         """Record one system call."""
         pieces = list(list_of_data)
-        assert all(pieces), "asyncio of CPython 3.12 and later tries forever to send an empty one"
+        assert all(pieces), "asyncio tries forever to send an empty one"
         self.calls.append(b"".join(pieces))
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:

@@ -95,12 +95,12 @@ class ListenerUnderTest:
             raise CoordinatorLoadInProgressError("it reads its groups")
         return self.harness.coordinator
 
-    def shard(self, _group_id: str) -> "ListenerUnderTest":
+    def shard(self, _group_id: str) -> ListenerUnderTest:
         return self
 
     shard_for_member = shard
 
-    def shards(self) -> list["ListenerUnderTest | EndedShard"]:
+    def shards(self) -> list[ListenerUnderTest | EndedShard]:
         return [EndedShard(), self] if self.ended else [self]
 
     async def call(self, request: CoordinatorRequest[Coordinator, Any]) -> Any:

@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-from collections.abc import Iterable
 
 import pytest
 import uvloop
@@ -21,25 +20,9 @@ from tests.support.http_calls import with_listener as with_http_listener
 from tests.support.kafka_connection import answers, fetch, with_listener
 
 
-def writes_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:
-    """asyncio of CPython 3.12.0 to 3.13.1: `writelines` does not pause the protocol (CVE-2024-12254)."""
-    transport = asyncio.selector_events._SelectorSocketTransport
-    writelines = transport.writelines
-
-    def silent(self: object, pieces: Iterable[bytes]) -> None:
-        with monkeypatch.context() as patch:
-            patch.setattr(transport, "_maybe_pause_protocol", lambda _: None)
-            writelines(self, pieces)
-
-    monkeypatch.setattr(transport, "writelines", silent)
-
-
-@pytest.mark.parametrize("loop", ["asyncio", "silent", "uvloop"])
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 @pytest.mark.level("nightly")
 def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: pytest.MonkeyPatch, loop: str) -> None:
-    if loop == "silent":
-        writes_without_a_word(monkeypatch)
-
     async def use(listener: KafkaListener) -> None:
         moved = asyncio.Event()
         add_bytes = listener.unsent.add_bytes

@@ -22,7 +22,7 @@ class RecordingTransport(asyncio.Transport):
 
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
         pieces = list(list_of_data)
-        assert pieces[-1], "CPython 3.12 and later never finish sending an empty last piece"
+        assert pieces[-1], "asyncio never finishes sending an empty last piece"
         super().writelines(pieces)
 
     def is_closing(self) -> bool:

@@ -49,7 +49,7 @@ class Harness:
         self.manager.on_log_lost.add(self._lost)
 
     @classmethod
-    async def opened(cls, on: SimDisk) -> "Harness":
+    async def opened(cls, on: SimDisk) -> Harness:
         directory = await LogDirectory.open(on, node_id=1)
         await directory.load(lambda _: LogConfig(), now_ms=NOW_MS)
         return cls(directory)

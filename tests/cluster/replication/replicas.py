@@ -79,7 +79,7 @@ def quota(node_id: int = 1) -> ReplicationQuota:
 class Pipe:
     """One side of a stream in memory."""
 
-    def __init__(self, peer_id: int, out: "asyncio.Queue[bytes]", into: "asyncio.Queue[bytes]") -> None:
+    def __init__(self, peer_id: int, out: asyncio.Queue[bytes], into: asyncio.Queue[bytes]) -> None:
         self.peer_id = peer_id
         self.out = out
         self.into = into

@@ -123,7 +123,7 @@ async def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(request_: Su
     await asyncio.wait([serving])
 
 
-async def _subscribed(work: "Callable[[LeaderState, Partition, Pipe], object]") -> None:
+async def _subscribed(work: Callable[[LeaderState, Partition, Pipe], object]) -> None:
     """Run `work` after node 2 has subscribed to a leader in epoch 1, which has one record that node 2 lacks."""
     leader = replica(1)
     state = lead(leader, 1, min_isr=1)

@@ -50,7 +50,7 @@ class Node:
             AsyncMock(),
         )
 
-    def shard(self, _group_id: str) -> "Node":
+    def shard(self, _group_id: str) -> Node:
         return self
 
     def require_loaded(self) -> Coordinator:

@@ -34,7 +34,7 @@ NACK_DELAY_S = 0.8
 
 
 @contextmanager
-def worker(programs: Programs, addresses: str, output: Path, work_ms: int = 0) -> Iterator["Popen[bytes]"]:
+def worker(programs: Programs, addresses: str, output: Path, work_ms: int = 0) -> Iterator[Popen[bytes]]:
     # A shell's background job ignores SIGINT, and Java would keep ignoring it.
     command = ["env", "--default-signal=INT", f"WORK_MS={work_ms}", *programs.consume]
     with working(programs._replace(consume=command), [addresses, TOPIC], output, count=1) as (only,):

@@ -82,7 +82,7 @@ def stored(cluster: LocalCluster) -> list[tuple[str, ...]]:
 class Traffic:
     """Keeps a publisher busy, and notes when it and a consumer make progress."""
 
-    def __init__(self, publisher: "subprocess.Popen[str]", outputs: Sequence[Path]) -> None:
+    def __init__(self, publisher: subprocess.Popen[str], outputs: Sequence[Path]) -> None:
         """outputs: those of the publisher and the consumer."""
         self._publisher = publisher
         self._outputs = outputs

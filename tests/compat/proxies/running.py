@@ -51,7 +51,7 @@ def running(proxy: str, shown: str, port: int, folder: Path) -> Iterator[None]:
             process.terminate()
 
 
-def _wait_for(port: int, process: "subprocess.Popen[bytes]") -> None:
+def _wait_for(port: int, process: subprocess.Popen[bytes]) -> None:
     limit_s = time.monotonic() + LIMIT_S
     while True:
         assert process.poll() is None, "the proxy has ended"

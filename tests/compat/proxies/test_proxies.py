@@ -102,7 +102,7 @@ def in_go(tmp_path_factory: pytest.TempPathFactory) -> Programs:
 
 
 @contextmanager
-def _running(command: list[str], folder: Path) -> Iterator["subprocess.Popen[str]"]:
+def _running(command: list[str], folder: Path) -> Iterator[subprocess.Popen[str]]:
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         try:
             yield process
@@ -110,7 +110,7 @@ def _running(command: list[str], folder: Path) -> Iterator["subprocess.Popen[str
             process.kill()
 
 
-def _said(process: "subprocess.Popen[str]") -> str:
+def _said(process: subprocess.Popen[str]) -> str:
     said, _ = process.communicate(timeout=LIMIT_S)
     assert process.returncode == 0, said
     return said

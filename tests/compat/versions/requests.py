@@ -73,7 +73,7 @@ def _values(key: int, names: Names) -> dict[str, Any]:
 
 
 def _values_by_api(names: Names) -> dict[int, dict[str, Any]]:
-    transaction = {"transactional_id": names.unused, "producer_id": names.producer_id, "generation_id": -1}
+    transaction = {"transactional_id": names.unused, "producer_id": names.producer_id}
     acknowledgement = {"share_session_epoch": 1, "acknowledge_types": ACCEPT}
     return {
         **dict.fromkeys((ApiKey.ADD_OFFSETS_TO_TXN, ApiKey.END_TXN, ApiKey.TXN_OFFSET_COMMIT), transaction),

@@ -46,7 +46,7 @@ class Insider:
         # The context encodes the requests, which is the client's work and must not count as the node's.
         return self._serve(call, _Context(call))
 
-    async def _serve(self, call: Call, context: "_Context") -> grpc.StatusCode | None:
+    async def _serve(self, call: Call, context: _Context) -> grpc.StatusCode | None:
         handler = function_of(find_handler(self._services, METHODS[call.method.name].path))
         leaving = asyncio.timeout(call.max_wait_s)
         try:

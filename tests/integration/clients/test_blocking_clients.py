@@ -123,7 +123,7 @@ def _in_the_end(attempt: Callable[[], object]) -> None:
     while True:
         try:
             attempt()
-        except (ottla.ClientError, AssertionError):
+        except ottla.ClientError, AssertionError:
             if time.monotonic() > until_s:
                 raise
             time.sleep(0.05)

@@ -36,7 +36,7 @@ SECRETS = {
 GROUP, HIDDEN = "billing", "salaries"
 
 
-def may_describe(kind: "pb.AclResourceType.ValueType", name: str) -> pb.Acl:
+def may_describe(kind: pb.AclResourceType.ValueType, name: str) -> pb.Acl:
     return pb.Acl(
         resource_type=kind,
         resource_name=name,
@@ -73,7 +73,7 @@ def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureConsole]
             admin.create_topic(HIDDEN, partitions=1, configs={"cleanup.policy": "compact"})
             admin.create_topic(f"{GROUP}.dead-letters", partitions=1)
             kinds = (pb.ACL_RESOURCE_TYPE_CLUSTER, pb.ACL_RESOURCE_TYPE_TOPIC, pb.ACL_RESOURCE_TYPE_GROUP)
-            admin.create_acls(list(map(may_describe, kinds, ("kafka-cluster", "orders", GROUP))))
+            admin.create_acls(list(map(may_describe, kinds, ("kafka-cluster", "orders", GROUP), strict=True)))
         write_records(made)
         made.add_user("anna")
         yield made

@@ -3,12 +3,10 @@
 import asyncio
 from collections.abc import Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
-def run_in_thread(work: Coroutine[Any, Any, T]) -> T:
+def run_in_thread[T](work: Coroutine[Any, Any, T]) -> T:
     """Do what `asyncio.run` does."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, work).result()

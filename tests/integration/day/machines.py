@@ -93,6 +93,6 @@ def _parent(process: int) -> int:
     """Return the id of the process that started this one, or 0 if it has ended."""
     try:
         state, parent = Path(f"/proc/{process}/stat").read_text(encoding="ascii").rpartition(")")[2].split()[:2]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     return 0 if state in "ZX" else int(parent)

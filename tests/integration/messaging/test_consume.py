@@ -42,7 +42,7 @@ def test_each_record_comes_once_and_is_acknowledged(ottla_cluster: Cluster, list
 
 @pytest.mark.parametrize("order", [pb.DELIVERY_ORDER_UNSPECIFIED, pb.DELIVERY_ORDER_BY_KEY])
 def test_a_record_waits_for_the_previous_one_of_its_key(
-    ottla_cluster: Cluster, listeners: list[Any], order: "pb.DeliveryOrder.ValueType"
+    ottla_cluster: Cluster, listeners: list[Any], order: pb.DeliveryOrder.ValueType
 ) -> None:
     topic = ottla_cluster.topic(partitions=1)
     publish(listeners[0], topic, "a", "a1", "a2")

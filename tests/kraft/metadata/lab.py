@@ -3,7 +3,7 @@
 import random
 from collections.abc import Collection, Mapping
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 import msgspec
@@ -33,9 +33,6 @@ from ottla.kraft.metadata.requests import (
     UnregisterBrokerRequest,
 )
 from tests.kraft.metadata.invariants import check_step
-
-ReplyT = TypeVar("ReplyT", bound=Reply)
-
 
 # The ids of all brokers that a lab can have.
 EVERYBODY = tuple(range(1, 100))
@@ -69,7 +66,7 @@ class Lab:
 
     # Requests
 
-    def call(
+    def call[ReplyT: Reply](
         self, request: Request, kind: type[ReplyT], brokers_applied: int = 2**60, voters: Collection[int] = ()
     ) -> ReplyT:
         """Send a request to the controller and commit its records at once."""

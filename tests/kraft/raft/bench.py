@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 from zlib import crc32
 
 from ottla.kraft.raft.config import RaftConfig
@@ -24,7 +24,6 @@ from ottla.kraft.raft.node import RaftNode
 from ottla.kraft.raft.ready import Persist, ReadResult, Ready, Restored, Role
 
 ELECTION_TIMEOUT_MS = 1000
-M = TypeVar("M")
 
 
 def members(*voters: int, learners: Sequence[int] = ()) -> Membership:
@@ -226,6 +225,6 @@ class Bench:
         return [term for _, term in self.log]
 
 
-def only(messages: Sequence[AnyMessage], kind: type[M]) -> list[M]:
+def only[M](messages: Sequence[AnyMessage], kind: type[M]) -> list[M]:
     """Return the messages of one type."""
     return [message for message in messages if isinstance(message, kind)]

@@ -54,12 +54,12 @@ class Harness:
             found.append(MemoryPartition())
         return found[partition]
 
-    def target(self, member: "SimMember") -> set[TopicPartition]:
+    def target(self, member: SimMember) -> set[TopicPartition]:
         """A member's target assignment."""
         partitions = [TopicPartition(self._topic, n) for n in range(len(self.topics[self._topic]))]
         return {where for place, where in enumerate(partitions) if self.members[place % len(self.members)] is member}
 
-    def expire(self, member: "SimMember") -> None:
+    def expire(self, member: SimMember) -> None:
         """Expire a member's session, so that other members get its partitions."""
         if member in self.members:
             self.members.remove(member)
@@ -70,7 +70,7 @@ class Harness:
 class _Append(NamedTuple):
     where: TopicPartition
     record: NewRecord
-    done: "asyncio.Future[int]"
+    done: asyncio.Future[int]
 
 
 class Process:
@@ -87,7 +87,7 @@ class Process:
         self.member: SimMember | None = None
 
     @property
-    def logs(self) -> "Process":
+    def logs(self) -> Process:
         return self
 
     def kill(self) -> None:
@@ -112,7 +112,7 @@ class Process:
     async def close(self) -> None:
         """Do nothing: there is nothing to release."""
 
-    async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> "SimMember":
+    async def join(self, group: str, topics: Sequence[str] | Pattern[str]) -> SimMember:
         self.member = SimMember(self._harness, self)
         return self.member
 
@@ -176,7 +176,7 @@ class Process:
     async def end(self, topic: str, partition: int) -> int:
         return self._harness.partition(topic, partition).end
 
-    def follow(self, topic: str, partition: int, start: int | None = None) -> "SlowTail":
+    def follow(self, topic: str, partition: int, start: int | None = None) -> SlowTail:
         return SlowTail(self, self._harness.partition(topic, partition), self._harness.rng)
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:

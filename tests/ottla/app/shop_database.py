@@ -50,7 +50,7 @@ class ShopDatabase:
         self.back_s = asyncio.get_running_loop().time() + away_s
 
     @asynccontextmanager
-    async def transaction(self, process: Process) -> AsyncIterator["Transaction"]:
+    async def transaction(self, process: Process) -> AsyncIterator[Transaction]:
         """Commit at the end of the block. Raises ConnectionError; then the commit may have succeeded all the same."""
         made = Transaction(self, process)
         try:

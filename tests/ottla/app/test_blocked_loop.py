@@ -1,14 +1,11 @@
 """The watchdog of an app's event loop, in virtual time."""
 
-import gc
-import sys
-import threading
 from collections.abc import Callable
 from unittest.mock import Mock
 
 import pytest
 
-from ottla.app.lifecycle.blocked_loop import BlockedLoop, position_of_thread
+from ottla.app.lifecycle.blocked_loop import BlockedLoop
 from ottla.client.liveness import loop_watch
 
 
@@ -52,17 +49,3 @@ def test_a_block_of_more_than_a_second_is_reported_whenever_it_begins(
         watch._stopped, watch._responded = event(loop.wait_for_stop), event(loop.wait_for_response)
         watch._run(Mock(is_closed=lambda: False))
         assert caplog.text.count("the event loop has been blocked") == reports, begins_s
-
-
-def test_no_garbage_is_collected_while_a_threads_stack_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On CPython 3.11, `f_back` returned a string or a function after a collection had let the other thread run."""
-    read_frames, was_enabled = sys._current_frames, list[bool]()
-
-    def note_collector() -> object:
-        was_enabled.append(gc.isenabled())
-        return read_frames()
-
-    monkeypatch.setattr(sys, "_current_frames", note_collector)
-    assert "blocked_loop.py" in position_of_thread(threading.get_ident())
-    assert was_enabled == [False]
-    assert gc.isenabled()

@@ -123,7 +123,7 @@ def test_a_factory_that_cannot_be_called_is_named_at_once() -> None:
         Dependencies(parameters(handler, "handler"), [Message])
 
 
-async def egg(hen: "Annotated[str, Depends(hen)]") -> str:
+async def egg(hen: Annotated[str, Depends(hen)]) -> str:
     """Needs a hen."""
     return hen
 

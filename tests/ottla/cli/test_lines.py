@@ -82,7 +82,7 @@ def test_a_typed_line_needs_only_a_value_and_keeps_its_digits():
         (b'{"value":{"base64":7}}', "bytes-like"),
         (b'{"value":"caf\xe9"}', "UTF-8"),
         (b'{"value":"a","timestamp_ms":99999999999999999999}', "timestamp_ms"),
-        pytest.param(b'{"value":' + b"[" * 100_000, "recursion", id="deep"),
+        pytest.param(b'{"value":' + b"[" * 100_000, "Stack overflow", id="deep"),
         (b'{"value":"a"}', "no partition"),
     ],
 )

@@ -17,7 +17,7 @@ from ottla.local.ports import free_base_port
 from tests.support.timeouts import LIMIT_S
 
 
-def ottla(*words: str, stdin: str = "", **environment: str) -> "subprocess.CompletedProcess[str]":
+def ottla(*words: str, stdin: str = "", **environment: str) -> subprocess.CompletedProcess[str]:
     """Run `ottla` in a subprocess, with a bootstrap address at which no cluster listens."""
     return subprocess.run(
         [sys.executable, "-m", "ottla", *words],
@@ -226,5 +226,5 @@ def test_a_cluster_without_a_majority_is_described_as_what_it_is(tmp_path: Path)
     assert "the last states known to node 1" in done.stderr
 
 
-def describe(made: LocalCluster) -> "subprocess.CompletedProcess[str]":
+def describe(made: LocalCluster) -> subprocess.CompletedProcess[str]:
     return ottla("cluster", "describe", OTTLA_BOOTSTRAP=made.nodes[0].grpc)

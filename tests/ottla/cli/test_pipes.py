@@ -27,7 +27,7 @@ def free() -> str:
     return str(free_base_port(3, random.Random()))
 
 
-def _started(bootstrap: str, *words: str) -> "subprocess.Popen[str]":
+def _started(bootstrap: str, *words: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "ottla", *words],
         stdin=subprocess.PIPE,

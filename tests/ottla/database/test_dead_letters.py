@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Coroutine, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from sqlalchemy import Engine, select
@@ -29,7 +29,6 @@ from ottla.test_cluster.cluster import Cluster
 from tests.ottla.database.postgres import Postgres
 from tests.support.timeouts import LIMIT_S
 
-T = TypeVar("T")
 NOON = datetime(2026, 5, 1, 12, tzinfo=UTC)
 NOON_MS = int(NOON.timestamp() * 1000)
 ORIGIN = RecordOrigin("orders", 3, 77, NOON_MS - 5000, "billing")
@@ -47,7 +46,7 @@ def decision(number: int, verdict: DeadLetterVerdict, *about: int, value: bytes 
     return DeadLetterDecision(number, verdict, about, b"anna" if value else None, value, (), NOON_MS)
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine with the test's time limit."""
 
     async def limited() -> T:

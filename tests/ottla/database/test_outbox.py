@@ -1,12 +1,11 @@
 """The outbox sends committed records at least once and in order per key, whichever process dies."""
 
 import asyncio
-import sqlite3
 import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from typing import Any
 
 import msgspec
@@ -53,16 +52,7 @@ def in_order(count: int, keys: int = 5) -> dict[bytes | None, list[int]]:
     return {f"key-{key}".encode(): list(range(key, count, keys)) for key in range(keys)}
 
 
-def sqlite_can_roll_back_inserts() -> bool:
-    with closing(sqlite3.connect(":memory:")) as connection:
-        connection.execute("CREATE TABLE numbers (number)")
-        connection.execute("INSERT INTO numbers VALUES (1)")
-        return connection.in_transaction
-
-
 def test_only_committed_records_are_sent(engine: Engine, outbox: Outbox, ottla_cluster: Cluster) -> None:
-    if engine.name == "sqlite" and not sqlite_can_roll_back_inserts():
-        pytest.skip("before Python 3.13, sqlite3 does not recognise INSERT in a Turkish locale")
     topic = ottla_cluster.topic()
     with Session(engine) as session:
         outbox.add(session, topic, "rolled back")

@@ -17,7 +17,7 @@ from ottla.local.ports import free_base_port
 from tests.support.timeouts import LIMIT_S
 
 
-def local(*words: str, keeps: tuple[int, ...] = ()) -> "subprocess.CompletedProcess[str]":
+def local(*words: str, keeps: tuple[int, ...] = ()) -> subprocess.CompletedProcess[str]:
     """Run `ottla local`. It returns only once no process has its output open any more."""
     command = [sys.executable, "-m", "ottla", "local", *words]
     return subprocess.run(command, capture_output=True, text=True, pass_fds=keeps, timeout=LIMIT_S, check=False)

@@ -23,9 +23,7 @@ class CrashError(Exception):
 class Partition:
     """One partition in the memory of the current process."""
 
-    def __init__(
-        self, process: "Process", keys: Sequence[bytes], log: list[tuple[bytes | None, RetryLogRecord]]
-    ) -> None:
+    def __init__(self, process: Process, keys: Sequence[bytes], log: list[tuple[bytes | None, RetryLogRecord]]) -> None:
         self.log = log
         self.keys = keys
         self.dead_letters = process.dead_letters

@@ -77,7 +77,7 @@ class Entry(NamedTuple):
 class Owner:
     """A worker that owns the partition, or believes that it does."""
 
-    def __init__(self, world: "World", generation: int) -> None:
+    def __init__(self, world: World, generation: int) -> None:
         self.world = world
         self.generation = generation
         committed, metadata = world.committed
@@ -247,10 +247,10 @@ class Owner:
 class Person:
     """An operator who redrives a key's dead letters or acts on a waiting record. May be killed between steps."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self.steps = self._ask(world) if world.outages and world.rng.random() < 0.2 else self._work(world)
 
-    def _ask(self, world: "World") -> Iterator[None]:
+    def _ask(self, world: World) -> Iterator[None]:
         """Request that a waiting record is retried at once, or given up."""
         claim = world.claim
         yield
@@ -261,7 +261,7 @@ class Person:
             wanted = Redrive(given_up=offsets) if world.rng.random() < 0.5 else Redrive(retry_now=offsets)
             world.append(chosen.key, RetryLogRecord(RetryRecordType.REDRIVE, claim), wanted.value())
 
-    def _work(self, world: "World") -> Iterator[None]:
+    def _work(self, world: World) -> Iterator[None]:
         claim = world.claim
         yield
         read_to = len(world.dead_letters)

@@ -21,7 +21,7 @@ async def _done(work: Callable[[], Awaitable[None]]) -> None:
     await work()
 
 
-def _as_node(number: int, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+def _as_node(number: int, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
     context = contextvars.copy_context()
     context.run(NODE.set, number)
     return asyncio.get_running_loop().create_task(work, context=context)

@@ -18,7 +18,7 @@ from ottla.wire.schema import Field, KafkaMessage, Request, Response
 ERROR_CODES = [int(each) for each in KioErrorCode]
 
 
-def messages() -> Iterator[tuple[type[Request] | type[Response], int]]:
+def messages() -> Iterator[tuple[type[Request | Response], int]]:
     """Yield the class and version of every request and response."""
     for key in MESSAGES:
         module = import_module(f"ottla.wire.messages.{api_key_map[key]}")
@@ -30,7 +30,7 @@ def messages() -> Iterator[tuple[type[Request] | type[Response], int]]:
 
 
 @cache
-def kio_entity(message: type[Request] | type[Response], version: int) -> Any:
+def kio_entity(message: type[Request | Response], version: int) -> Any:
     """Return kio's class for a version of a message."""
     kind: PayloadEntityType = EntityType.request if issubclass(message, Request) else EntityType.response
     module = load_payload_module(message.API_KEY, version, kind)

@@ -17,7 +17,7 @@ SAMPLES = 12
     ("message", "version"), list(messages()), ids=lambda value: getattr(value, "__name__", f"v{value}")
 )
 def test_every_version_of_every_message_has_the_same_bytes_as_in_kio(
-    message: type[Request] | type[Response], version: int
+    message: type[Request | Response], version: int
 ) -> None:
     entity = kio_entity(message, version)
     flexible = version >= message.FLEXIBLE

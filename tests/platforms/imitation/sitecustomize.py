@@ -109,7 +109,6 @@ def imitate_macos() -> None:
 
 {"darwin": imitate_macos, "win32": imitate_windows}[PLATFORM]()
 remove(ONLY_LINUX)
-if hasattr(os, "process_cpu_count"):
-    # Python 3.13 chooses the version that calls sched_getaffinity when it imports os.
-    vars(os)["process_cpu_count"] = os.cpu_count
+# Python chooses the version that calls sched_getaffinity when it imports os.
+vars(os)["process_cpu_count"] = os.cpu_count
 sys.__class__ = System

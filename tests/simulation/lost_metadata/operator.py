@@ -56,7 +56,7 @@ class LostMetadata:
             for broker in self.cluster.brokers()[:1]:
                 try:
                     await broker.admin.change(ANYBODY, request, 1.0)
-                except (OttlaError, TimeoutError):
+                except OttlaError, TimeoutError:
                     await asyncio.sleep(0.05)
             await asyncio.sleep(0.01)
 

@@ -98,7 +98,7 @@ class Publisher:
         work = listener.publish(ANYBODY, request, limit_s)
         try:
             await call(self._cluster, self._rng, broker, work, limit_s)
-        except (OttlaError, TimeoutError, OSError):
+        except OttlaError, TimeoutError, OSError:
             return False
         return True
 

@@ -117,7 +117,7 @@ async def create_delays_topic(cluster: SimCluster) -> None:
                 await call(
                     cluster, cluster.rng, broker, broker.admin.change(ANYBODY, CreateTopics(topics=(topic,)), 1.0)
                 )
-            except (OttlaError, TimeoutError):
+            except OttlaError, TimeoutError:
                 continue
         await asyncio.sleep(0.1)
 

@@ -36,16 +36,16 @@ class Reader:
     def skips(self) -> list[int]:
         return [partition for response in self.responses for partition in response.skipped_partitions]
 
-    async def read_until(self, condition: Callable[[], object], within_s: float = 60) -> "Reader":
+    async def read_until(self, condition: Callable[[], object], within_s: float = 60) -> Reader:
         async with asyncio.timeout(within_s):
             while not condition():
                 self.responses.append(await self.call.read())
         return self
 
-    async def catch_up(self) -> "Reader":
+    async def catch_up(self) -> Reader:
         return await self.read_until(lambda: any(response.caught_up for response in self.responses))
 
-    async def read_value(self, value: str, within_s: float = 1) -> "Reader":
+    async def read_value(self, value: str, within_s: float = 1) -> Reader:
         return await self.read_until(lambda: value in self.values, within_s)
 
     async def end(self, within_s: float = 60) -> str:

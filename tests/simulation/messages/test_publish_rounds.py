@@ -97,7 +97,7 @@ class Publisher:
         self._listener = publish_handler(broker)
 
     @classmethod
-    async def start(cls, delay_ms: int) -> "Publisher":
+    async def start(cls, delay_ms: int) -> Publisher:
         cluster = SimCluster(1)
         cluster.start_all()
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)

@@ -63,7 +63,7 @@ def test_acknowledgements_share_a_commit(monkeypatch: pytest.MonkeyPatch) -> Non
             monkeypatch.setattr(offset_committer, "PAUSE_MAX_S", 3600)
             ack_ids = [await pull(listeners[0]) for _ in range(CALLERS)]
             async with asyncio.timeout(10):
-                await asyncio.gather(*map(acknowledge, listeners * CALLERS, ack_ids))
+                await asyncio.gather(*map(acknowledge, listeners * CALLERS, ack_ids, strict=False))
             # The first one starts a commit at once, and the others share the next.
             assert len(commits) == 2
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from ottla.client.kafka.connection import BrokerConnection
@@ -39,8 +39,6 @@ GROUP = "queue"
 GAP, ACCEPT, RELEASE, REJECT, RENEW = AcknowledgeType
 NOT_YET = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
-R = TypeVar("R", bound=Response)
-
 
 class ShareCluster(BackedUpCluster):
     """Has one coordinator for all groups, and reaches its nodes through their Kafka listeners."""
@@ -67,7 +65,7 @@ class ShareCluster(BackedUpCluster):
         self.connections.append(await self.channels.connect_kafka(self.node(broker.node_id).kafka.address))
         return self.connections[-1]
 
-    async def to_coordinator(self, request: Request, response_type: type[R], version: int) -> R:
+    async def to_coordinator[R: Response](self, request: Request, response_type: type[R], version: int) -> R:
         """Send a request to the group coordinator, once there is one that has loaded its groups."""
 
         async def loaded_coordinator() -> Broker:
@@ -193,7 +191,7 @@ class RawShareConsumer:
             self.assigned = [number for topic in response.assignment.topic_partitions for number in topic.partitions]
         return response
 
-    async def join(self) -> "RawShareConsumer":
+    async def join(self) -> RawShareConsumer:
         """Send heartbeats until the member has a partition."""
         self.assigned = []
         async with asyncio.timeout(LIMIT_S):

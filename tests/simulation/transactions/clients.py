@@ -71,7 +71,7 @@ class RawProducer:
         self.id = ProducerIdAndEpoch(-1, -1)
         self._sequences = Counter[tuple[ProducerIdAndEpoch, int]]()
 
-    async def init(self, timeout_ms: int = 60_000) -> "RawProducer":
+    async def init(self, timeout_ms: int = 60_000) -> RawProducer:
         cluster, current = self.cluster, self.id if self.id.epoch >= 0 else None
         await retried(lambda: cluster.coordinator.transactions.service.coordinator(ANYBODY, self.name))
         self.id = await retried(

@@ -3,7 +3,6 @@
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 from ottla.cluster.counters import BELOW_ACKS_ALL_KEY, TrafficCounters
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
@@ -48,7 +47,6 @@ LISTS = frozenset({"cleanup.policy", "log.cleanup.policy"}) | THROTTLED_REPLICAS
 _ResourceChange = tuple[
     whole.AlterConfigsResource | incremental.AlterConfigsResource, Callable[[ConfigResource], ConfigChange]
 ]
-_ResponseT = TypeVar("_ResponseT", whole.AlterConfigsResourceResponse, incremental.AlterConfigsResourceResponse)
 
 
 class KafkaConfigs:
@@ -160,9 +158,9 @@ class KafkaConfigs:
             items = [item for item in items if item not in named]
         return ",".join(items)
 
-    async def _alter_all(
-        self, client: Client, changes: Iterable[_ResourceChange], validate_only: bool, response_type: type[_ResponseT]
-    ) -> tuple[_ResponseT, ...]:
+    async def _alter_all[ResponseT: (whole.AlterConfigsResourceResponse, incremental.AlterConfigsResourceResponse)](
+        self, client: Client, changes: Iterable[_ResourceChange], validate_only: bool, response_type: type[ResponseT]
+    ) -> tuple[ResponseT, ...]:
         """Change one resource after the other, and return a response for each."""
         responses = []
         yield_budget = YieldBudget()

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import TypeVar
 from uuid import UUID
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
@@ -42,8 +41,6 @@ _FETCH_ERRORS = frozenset(
     }
 )
 """The errors of a partition that clients expect in a fetch. Java's share consumer throws an exception for others."""
-
-PartitionT = TypeVar("PartitionT")
 
 
 class KafkaShareFetch:
@@ -194,7 +191,7 @@ def _acknowledged(partition: SessionPartition, error: OttlaError | None) -> shar
     return entry
 
 
-def _by_topic(
+def _by_topic[PartitionT](
     partitions: Iterable[tuple[SessionPartition, PartitionT]],
 ) -> Iterator[tuple[UUID, tuple[PartitionT, ...]]]:
     topics: dict[UUID, list[PartitionT]] = {}

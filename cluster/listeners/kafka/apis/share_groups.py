@@ -1,7 +1,6 @@
 """The members and the administration of share groups over the Kafka protocol (KIP-932)."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 from uuid import UUID
 
 from msgspec.structs import asdict
@@ -31,8 +30,6 @@ from ottla.wire.messages.share_group_describe import (
     TopicPartitions,
 )
 from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
-
-ResultT = TypeVar("ResultT")
 
 
 class KafkaShareGroups:
@@ -183,7 +180,7 @@ class KafkaShareGroups:
         return None if topic is None or is_denied else topic.topic_id
 
 
-async def _by_topic(results: Mapping[OffsetPartition, ResultT]) -> dict[str, dict[int, ResultT]]:
+async def _by_topic[ResultT](results: Mapping[OffsetPartition, ResultT]) -> dict[str, dict[int, ResultT]]:
     topics: dict[str, dict[int, ResultT]] = {}
     yield_budget = YieldBudget()
     for (name, index), result in results.items():

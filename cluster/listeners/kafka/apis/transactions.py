@@ -215,7 +215,7 @@ async def _offset_commit(request: commit.TxnOffsetCommitRequest) -> OffsetCommit
         )
     return OffsetCommitRequest(
         group_id=request.group_id,
-        generation_id_or_member_epoch=request.generation_id,
+        generation_id_or_member_epoch=request.generation_id_or_member_epoch,
         member_id=request.member_id,
         group_instance_id=request.group_instance_id,
         topics=tuple(topics),

@@ -1,7 +1,7 @@
 """Guards of the requests for committed offsets: the right for the group comes first, then that for each topic."""
 
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.listeners.kafka.group_versions import GROUP_ERROR_FROM, MANY_GROUPS, TOPIC_IDS
@@ -13,10 +13,8 @@ from ottla.wire.messages import offset_delete as delete
 from ottla.wire.messages import offset_fetch as fetch
 from ottla.wire.schema import Response
 
-TopicT = TypeVar("TopicT", bound=Any)
 
-
-async def _split_topics(
+async def _split_topics[TopicT: Any](
     guarded: GuardedRequest, topics: Iterable[TopicT], yield_budget: YieldBudget
 ) -> tuple[tuple[TopicT, ...], list[tuple[TopicT, ErrorCode]]]:
     """Return the allowed topics, and the others with their error codes. They have a name or, later, an id."""

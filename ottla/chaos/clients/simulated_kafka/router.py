@@ -3,7 +3,6 @@
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.client.errors import ClientError, NoBrokerError
@@ -14,8 +13,6 @@ from ottla.wire.messages.metadata import MetadataResponse
 from ottla.wire.schema import Request, Response
 
 TIMEOUT_S = 3.0
-
-R = TypeVar("R", bound=Response)
 
 
 class KafkaRouter(KafkaClient):
@@ -42,7 +39,7 @@ class KafkaRouter(KafkaClient):
             self._silent_node = node if isinstance(error.__cause__, TimeoutError) else None
             raise
 
-    async def call_coordinator(
+    async def call_coordinator[R: Response](
         self, request: Request, response_type: type[R], version: int, timeout_s: float | None = None
     ) -> R:
         """Send a request to the coordinator of the client's group."""

@@ -37,7 +37,7 @@ QUIET_MS = 5 * 60_000 + 3 * REBALANCE_MS + 2 * SESSION_MS
 class Node(Lab):
     """A coordinator whose log commits when the simulation says so."""
 
-    def __init__(self, simulation: "Simulation", seed: int) -> None:
+    def __init__(self, simulation: Simulation, seed: int) -> None:
         super().__init__(delay_ms=simulation.delay_ms, seed=seed, offsets_retention_ms=RETENTION_MS)
         self.keeps = False
         # The simulation decides when the log commits.
@@ -136,7 +136,7 @@ class Simulation:
             patient = REBALANCE_MS if kind in ("join", "sync") else 0
             self.after(ANSWER_MS + patient, exchange.late)
 
-    def reply(self, exchange: "Exchange", response: Any) -> None:
+    def reply(self, exchange: Exchange, response: Any) -> None:
         """Send a response over the lossy network."""
         if not self._lost():
             self.after(self._network_ms(), lambda: exchange.heard(response))
@@ -172,7 +172,7 @@ class Simulation:
 
     # The coordinator's side.
 
-    def _arrive(self, exchange: "Exchange") -> None:
+    def _arrive(self, exchange: Exchange) -> None:
         node = self.node
         if node is None:
             self.reply(exchange, NotCoordinatorError("moving"))

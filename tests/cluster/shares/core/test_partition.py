@@ -66,7 +66,7 @@ class Queue:
         acknowledgement = Acknowledgement(offsets.start, offsets.stop, acknowledge_type)
         try:
             self.partition.acknowledge(member_id, [acknowledgement], self.now_ms)
-        except (InvalidRecordStateError, InvalidShareRequestError):
+        except InvalidRecordStateError, InvalidShareRequestError:
             assert not is_valid
             return False
         assert is_valid

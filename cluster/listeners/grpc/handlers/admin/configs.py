@@ -102,7 +102,7 @@ class GrpcConfigs:
         return pb.DescribedConfigs(resource=resource, entries=[_config_entry(value) for value in values])
 
 
-def _resource_kind(resource_type: "pb.ResourceType.ValueType") -> ResourceType:
+def _resource_kind(resource_type: pb.ResourceType.ValueType) -> ResourceType:
     """Return the type of a resource. Raises InvalidRequestError."""
     kind = _RESOURCE_TYPES.get(resource_type)
     if kind is None:

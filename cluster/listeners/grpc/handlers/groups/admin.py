@@ -11,7 +11,6 @@ for the group again.
 import asyncio
 import math
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -38,8 +37,6 @@ from ottla.v1 import groups_pb2 as pb
 KEPT_TOPICS_S = 5.0
 """How long DeleteGroups waits for the deletion of retry logs, which continues afterwards."""
 FORWARD_TIMEOUT_S = 10.0
-
-ResponseT = TypeVar("ResponseT", pb.DescribeGroupsResponse, pb.DeleteGroupsResponse)
 
 
 class DescribeGroups(msgspec.Struct, frozen=True, tag=True):
@@ -115,7 +112,9 @@ class GrpcGroupAdmin:
         reply = await self._forward(call, node_id, DeleteOffsets(call.caller, group_id, partitions))
         return response if reply is None else pb.DeleteOffsetsResponse.FromString(reply)
 
-    async def _complete(self, call: Call, response: ResponseT, query: Callable[[list[str]], GroupQuery]) -> None:
+    async def _complete[ResponseT: (pb.DescribeGroupsResponse, pb.DeleteGroupsResponse)](
+        self, call: Call, response: ResponseT, query: Callable[[list[str]], GroupQuery]
+    ) -> None:
         """Replace the results of other coordinators' groups, with one request to each coordinator."""
         indexes: dict[int, list[int]] = {}
         yield_budget = YieldBudget()

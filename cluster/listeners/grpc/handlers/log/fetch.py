@@ -87,7 +87,7 @@ class GrpcFetch:
         return response
 
     async def put(
-        self, message: pb.PartitionFetched, position: FetchPosition, result: Fetched, state: "FetchResponseState"
+        self, message: pb.PartitionFetched, position: FetchPosition, result: Fetched, state: FetchResponseState
     ) -> None:
         """Add one partition's result to a response. Plain records begin at the requested offset and end where the
         response is full; `next_offset` follows the last one. Raises RecordExceedsFetchLimitError.
@@ -121,7 +121,7 @@ class GrpcFetch:
 class FetchResponseState(msgspec.Struct):
     """The limits of a response under construction, and how much of them it has used."""
 
-    form: "pb.RecordForm.ValueType"
+    form: pb.RecordForm.ValueType
     max_bytes: int
     record_bytes: int
     """The maximum size of a record that is sent alone."""
@@ -135,14 +135,14 @@ def check_not_negative(name: str, value: int) -> None:
         raise InvalidRequestError(f"{name} is {value}: omit it for the default, or use a positive number")
 
 
-def check_form(form: "pb.RecordForm.ValueType") -> None:
+def check_form(form: pb.RecordForm.ValueType) -> None:
     """Raise InvalidRequestError if this release does not know the record form."""
     if form not in _FORMS:
         names = ", ".join(map(pb.RecordForm.Name, _FORMS))
         raise InvalidRequestError(f"unknown record form {form}: this release supports {names}")
 
 
-def isolation_of(level: "pb.IsolationLevel.ValueType") -> Isolation:
+def isolation_of(level: pb.IsolationLevel.ValueType) -> Isolation:
     """Return a request's isolation. Raises InvalidRequestError if this release does not know the level."""
     if level not in _ISOLATIONS:
         names = ", ".join(map(pb.IsolationLevel.Name, _ISOLATIONS))
