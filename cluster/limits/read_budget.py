@@ -72,7 +72,8 @@ class _Bucket[T]:
 class ReadBudget[T]:
     """Limits the bytes that one listener reads from connections without a login.
 
-    While `has_waiting` is true, call `grant_turns` every TURN_INTERVAL_S.
+    T is the key by which the caller names a connection. While `has_waiting` is true, call `grant_turns` every
+    TURN_INTERVAL_S.
     """
 
     def __init__(self) -> None:
