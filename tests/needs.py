@@ -20,7 +20,7 @@ from tests.support.tracked import ROOT
 
 TEST_TOOLS = Path(os.environ.get("OTTLA_TEST_TOOLS") or ROOT / "build/test-tools").resolve()
 """The optional folder with other projects' test suites, and with tools that no package has."""
-WINDOWS_PYTHON = ROOT / ".venv/windows/python.exe"
+WINDOWS_PYTHON = ROOT / ".venv/windows/python/python.exe"
 """CPython for Windows, which runs under Wine."""
 SKIP_PREFIX = "needs "
 

@@ -77,5 +77,5 @@ def install_for_wine(folder: Path) -> Python:
     subprocess.run([*install, "--no-deps", clone], check=True)
     # Without its variable, watchfiles calls `platform.uname`, which crashes Wine 8.
     variables = {"PYTHONPATH": f"Z:{packages}", "PYTHONDONTWRITEBYTECODE": "", "WATCHFILES_FORCE_POLLING": "false"}
-    variables |= {"WINEPREFIX": str(WINDOWS_PYTHON.with_name("wine")), "WINEDEBUG": "-all"}
+    variables |= {"WINEPREFIX": str(WINDOWS_PYTHON.parent.with_name("wine")), "WINEDEBUG": "-all"}
     return Python(["wine", str(WINDOWS_PYTHON)], variables)
