@@ -1,6 +1,6 @@
 module ottla/topicctl
 
-go 1.24.0
+go 1.27
 
 tool github.com/segmentio/topicctl/cmd/topicctl
 

@@ -21,7 +21,7 @@ func (reader) Setup(sarama.ConsumerGroupSession) error   { return nil }
 func (reader) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
 func (r reader) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
-	for number := 0; number < count; number++ {
+	for number := range count {
 		message := <-claim.Messages()
 		same(string(message.Value), fmt.Sprint("value ", number))
 		session.MarkMessage(message, "")
@@ -59,7 +59,7 @@ func main() {
 	fmt.Println("PASS create a topic")
 
 	producer := must(sarama.NewSyncProducer(bootstrap, config))
-	for number := 0; number < count; number++ {
+	for number := range count {
 		value := sarama.StringEncoder(fmt.Sprint("value ", number))
 		_, offset, err := producer.SendMessage(&sarama.ProducerMessage{Topic: topic, Value: value})
 		same(must(offset, err), int64(number))
