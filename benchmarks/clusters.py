@@ -124,7 +124,7 @@ class ProcessCluster:
 def download_kafka(folder: Path) -> list[str]:
     """Copy Apache Kafka's jars from Maven into a folder, and return the `java` command that finds them."""
     if not (shutil.which("java") and shutil.which("mvn")):
-        raise SystemExit("Apache Kafka needs Java 17 or newer and Maven: put `java` and `mvn` on the PATH")
+        raise SystemExit("Apache Kafka needs Java 25 or newer and Maven: put `java` and `mvn` on the PATH")
     command = "mvn", "-q", "-B", "-f", str(KAFKA_POM), "dependency:copy-dependencies", f"-DoutputDirectory={folder}"
     subprocess.run(command, stdout=sys.stderr, check=True)
     return ["java", "-cp", f"{folder}/*"]

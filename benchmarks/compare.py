@@ -1,6 +1,6 @@
 """Compares Ottla with Apache Kafka, with the same client on the same machine: `make compare`.
 
-It needs Java 17, Maven, an idle machine, and about ten minutes on two cores. Kafka needs minutes of load until its JIT
+It needs Java 25, Maven, an idle machine, and about ten minutes on two cores. Kafka needs minutes of load until its JIT
 compiler is done, so its first rounds are discarded. Both clusters then stay up and are measured in turn.
 
 A ratio is the median of the pairs' ratios. With `--franz-go`, that client sends and reads the batched records, and

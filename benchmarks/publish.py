@@ -222,7 +222,7 @@ def _parse_options() -> argparse.Namespace:
     parser.add_argument("--runs", type=int, default=3, help="measurements of each load and system")
     parser.add_argument("--seconds", type=float, default=2, help="the duration of each measurement")
     parser.add_argument("--against", metavar="COMMIT", help="also measure this commit, or the checkout in this folder")
-    parser.add_argument("--kafka", action="store_true", help="also measure Apache Kafka; needs Java 17 and Maven")
+    parser.add_argument("--kafka", action="store_true", help="also measure Apache Kafka; needs Java 25 and Maven")
     parser.add_argument("--warm-up", type=float, default=210, metavar="SECONDS", help="Kafka's discarded load")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write all measurements to this file")
     options = parser.parse_args()

@@ -1,6 +1,6 @@
 """Compares the share groups of Ottla and of a warmed-up Apache Kafka: `python -m benchmarks.share_groups`.
 
-It needs Java 17, Maven, Go, an idle machine, and several minutes on two cores. In each measurement, the 16 franz-go
+It needs Java 25, Maven, Go, an idle machine, and several minutes on two cores. In each measurement, the 16 franz-go
 members of a new group accept the records of 1 KB that wait in a topic with three partitions and three replicas.
 """
 

@@ -1,6 +1,6 @@
 """Compares the transactions of Ottla and of a warmed-up Apache Kafka: `python -m benchmarks.transactions`.
 
-It needs Java 17, Maven, an idle machine, and several minutes on two cores. All records have 1 KB and three
+It needs Java 25, Maven, an idle machine, and several minutes on two cores. All records have 1 KB and three
 replicas. The Java client uses the protocol of KIP-890, and librdkafka the classic one.
 """
 

@@ -22,8 +22,8 @@ services:
       context: billing
       network: host
       args:
-        MAVEN_IMAGE: ${MAVEN_IMAGE:-maven:3-eclipse-temurin-17}
-        JAVA_IMAGE: ${JAVA_IMAGE:-eclipse-temurin:17-jre}
+        MAVEN_IMAGE: ${MAVEN_IMAGE:-maven:3-eclipse-temurin-25}
+        JAVA_IMAGE: ${JAVA_IMAGE:-eclipse-temurin:25-jre}
     deploy: {replicas: 2}
     depends_on: *cluster
     environment:

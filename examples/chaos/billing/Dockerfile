@@ -1,5 +1,5 @@
-ARG MAVEN_IMAGE=maven:3-eclipse-temurin-17
-ARG JAVA_IMAGE=eclipse-temurin:17-jre
+ARG MAVEN_IMAGE=maven:3-eclipse-temurin-25
+ARG JAVA_IMAGE=eclipse-temurin:25-jre
 
 FROM ${MAVEN_IMAGE} AS build
 WORKDIR /src

@@ -1,7 +1,10 @@
 """The services of examples/chaos get the right verdicts, from a test that runs in their compose project."""
 
 import json
+import re
 import shutil
+import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -9,20 +12,29 @@ import pytest
 from tests.integration.operations.compose import ROOT, Compose, alone, build, docker
 from tests.support.examples import example
 
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(1100)]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "java", "linux"), pytest.mark.timeout(1100)]
 
 HERE, EXAMPLE = Path(__file__).parent, ROOT / "examples/chaos"
 PROJECT = "ottla-test-services"
 STAND_INS = {"MAVEN_IMAGE": "java", "JAVA_IMAGE": "java", "POSTGRES_IMAGE": "postgres"}
 
 
+def copy_java_and_maven(folder: Path) -> None:
+    """Copy this machine's installations for java.Dockerfile. Their links, such as to the certificates, become files."""
+    about = subprocess.check_output(["mvn", "--batch-mode", "--version"], encoding="utf-8")
+    for name, label in {"java": "runtime", "maven": "Maven home"}.items():
+        (home,) = re.findall(f"{label}: (.+)", about)
+        shutil.copytree(home, folder / name, ignore=shutil.ignore_patterns("jmods", "src.zip"))
+
+
 @pytest.fixture(autouse=True)
 def images(monkeypatch: pytest.MonkeyPatch) -> None:
     build(Compose(PROJECT))
-    with alone("image"):
+    with alone("image"), tempfile.TemporaryDirectory() as context:
+        copy_java_and_maven(Path(context))
         for variable, name in STAND_INS.items():
             image = f"ottla-stand-in-{name}"
-            docker("build", "--network", "host", "--tag", image, "--file", str(HERE / f"{name}.Dockerfile"), str(HERE))
+            docker("build", "--network", "host", "--tag", image, "--file", str(HERE / f"{name}.Dockerfile"), context)
             monkeypatch.setenv(variable, image)
 
 

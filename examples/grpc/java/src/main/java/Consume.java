@@ -75,7 +75,7 @@ class Consume {
 
   public static void main(String[] args) throws Exception {
     // With a shutdown hook instead, the exit status of a clean stop would be 143.
-    for (var name : List.of("TERM", "INT")) Signal.handle(new Signal(name), signal -> stopping = true);
+    for (var name : List.of("TERM", "INT")) Signal.handle(new Signal(name), _ -> stopping = true);
     var nodes = new Nodes(args[0]);
     while (!stopping) {
       var status = consume(nodes.current(), args[1]);

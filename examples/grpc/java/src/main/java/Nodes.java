@@ -28,7 +28,7 @@ class Nodes {
     for (var address : addresses.split(",")) {
       channels.add(Grpc.newChannelBuilder(address, transport)
           .defaultLoadBalancingPolicy("round_robin") // for a name that resolves to several nodes
-          .proxyDetector(target -> null) // remove this to use the JVM's https.proxyHost
+          .proxyDetector(_ -> null) // remove this to use the JVM's https.proxyHost
           .keepAliveTime(10, SECONDS)
           .keepAliveTimeout(2, SECONDS)
           .intercept(MetadataUtils.newAttachHeadersInterceptor(headers))

@@ -60,7 +60,7 @@ class Publisher {
 
   private List<Pending> takeBatch() throws InterruptedException {
     var batch = new ArrayList<>(List.of(queue.take()));
-    var first = batch.get(0).record;
+    var first = batch.getFirst().record;
     int size = first.getSerializedSize();
     while (batch.size() < MAX_RECORDS && !queue.isEmpty()) {
       var next = queue.element().record;
