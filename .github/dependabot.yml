@@ -12,7 +12,7 @@ updates:
       python:
         patterns: ["*"]
   - package-ecosystem: github-actions
-    directory: /
+    directories: [/, /.github/actions/toolchains]
     schedule:
       interval: monthly
     cooldown:

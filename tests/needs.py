@@ -14,6 +14,7 @@ from typing import NoReturn
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.version import Version
 
 from ottla.chaos.targets.lossy_file_system import can_mount
 from tests.support.tracked import ROOT
@@ -39,6 +40,19 @@ def succeeds(*command: str) -> bool:
 
 def _installed(*names: str) -> bool:
     return all(map(find_program, names))
+
+
+def _has_version(lowest: str, *command: str) -> bool:
+    """Return whether a program is installed, and the first version that it prints is `lowest` or later."""
+    if not _installed(command[0]):
+        return False
+    printed = re.search(r"\d+(\.\d+)*", subprocess.run(command, check=False, capture_output=True, text=True).stdout)
+    return printed is not None and Version(printed[0]) >= Version(lowest)
+
+
+def _has_java() -> bool:
+    has_jdk = all(_has_version("25", name, "--version") for name in ("java", "javac"))
+    return has_jdk and _has_version("3.10", "mvn", "--batch-mode", "--version")
 
 
 def find_chromium() -> str:
@@ -83,9 +97,9 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "cpp": partial(_installed, "g++", "pkg-config", "protoc", "grpc_cpp_plugin"),
     "docker": _has_docker,
     "dotnet": partial(_installed, "dotnet"),
-    "go": partial(_installed, "go"),
+    "go": partial(_has_version, "1.27", "go", "version"),
     "haproxy": partial(_installed, "haproxy"),
-    "java": partial(_installed, "java", "javac", "mvn"),
+    "java": _has_java,
     "jq": partial(_installed, "jq"),
     "kubectl": partial(_installed, "kubectl"),
     "kubernetes": partial(_installed, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"),
@@ -95,12 +109,12 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "memory-cgroups": lambda: bool(find_memory_cgroup()),
     "network-namespaces": lambda: os.geteuid() == 0 and _installed("ip", "nft", "unshare"),
     "nginx": partial(_installed, "nginx"),
-    "node": partial(_installed, "node", "npm"),
+    "node": lambda: _has_version("26", "node", "--version") and _installed("npm"),
     "php": partial(succeeds, "php", "-r", "exit(extension_loaded('curl') ? 0 : 1);"),
     "postgresql": partial(_installed, "initdb"),
     "prometheus": partial(_installed, "prometheus", "promtool"),
     "ruby": partial(_installed, "ruby", "grpc_tools_ruby_protoc"),
-    "rust": partial(_installed, "cargo"),
+    "rust": partial(_has_version, "1.100", "cargo", "--version"),
     "seaweedfs": partial(_installed, "weed"),
     "spin": partial(_installed, "spin", "gcc"),
     "systemd": _can_boot_hosts,

@@ -19,6 +19,7 @@ jobs:
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
           python-version-file: .python-version
+      - uses: $/.github/actions/toolchains
       # As root, because tests mount file systems and create network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run
   macos:

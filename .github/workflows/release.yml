@@ -21,6 +21,7 @@ jobs:
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
           python-version-file: .python-version
+      - uses: $/.github/actions/toolchains
       - run: sudo --preserve-env env "PATH=$PATH" .ci/release --check
   # A job of its own, so that the programs which the tests install cannot change what is published.
   build:
