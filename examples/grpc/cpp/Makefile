@@ -1,7 +1,8 @@
 PROTO = ../../../proto
 NAMES = common log messaging
 GENERATED = $(NAMES:%=ottla/v1/%.pb.o) ottla/v1/messaging.grpc.pb.o
-CXXFLAGS = -std=c++17 -I. $(shell pkg-config --cflags grpc++ protobuf)
+# -Wno-cpp: Debian's Abseil includes <ciso646>, which C++20 has removed.
+CXXFLAGS = -std=c++23 -Wno-cpp -I. $(shell pkg-config --cflags grpc++ protobuf)
 
 all: publish consume
 
