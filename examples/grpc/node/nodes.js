@@ -1,6 +1,8 @@
 // The connections to all nodes. A program uses one node until it fails, and then the next.
 import { readFileSync } from "node:fs";
+import { isIP } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { checkServerIdentity } from "node:tls";
 import grpc from "@grpc/grpc-js";
 import loader from "@grpc/proto-loader";
 
@@ -18,13 +20,19 @@ const OPTIONS = {
 const PERMANENT = ["INVALID_ARGUMENT", "NOT_FOUND", "PERMISSION_DENIED", "UNAUTHENTICATED"];
 
 // On a secure cluster, set CA_FILE and AUTHORIZATION.
-function credentials() {
+function connect(address) {
   const { CA_FILE, AUTHORIZATION } = process.env;
-  if (!CA_FILE) return grpc.credentials.createInsecure();
+  if (!CA_FILE) return new MessagingService(address, grpc.credentials.createInsecure(), OPTIONS);
   const headers = new grpc.Metadata();
   headers.set("authorization", AUTHORIZATION);
   const login = grpc.credentials.createFromMetadataGenerator((_, reply) => reply(null, headers));
-  return grpc.credentials.createSsl(readFileSync(CA_FILE)).compose(login);
+  // grpc-js sends the host as TLS's server name, for which Node refuses an IP address. So an IP address gets a
+  // placeholder as its name, and the certificate is still checked against the address.
+  const host = address.replace(/:\d+$/, "").replace(/^\[|\]$/g, "");
+  const name = isIP(host) ? { "grpc.ssl_target_name_override": "ottla.invalid" } : {};
+  const check = isIP(host) ? { checkServerIdentity: (_, certificate) => checkServerIdentity(host, certificate) } : {};
+  const tls = grpc.credentials.createSsl(readFileSync(CA_FILE), null, null, check);
+  return new MessagingService(address, tls.compose(login), { ...OPTIONS, ...name });
 }
 
 export class Nodes {
@@ -33,7 +41,7 @@ export class Nodes {
   #resumedMs = 0;
 
   constructor(addresses) {
-    this.#clients = addresses.split(",").map((address) => new MessagingService(address, credentials(), OPTIONS));
+    this.#clients = addresses.split(",").map(connect);
   }
 
   get current() {
