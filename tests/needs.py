@@ -23,6 +23,8 @@ TEST_TOOLS = Path(os.environ.get("OTTLA_TEST_TOOLS") or ROOT / "build/test-tools
 """The optional folder with other projects' test suites, and with tools that no package has."""
 WINDOWS_PYTHON = ROOT / ".venv/windows/python/python.exe"
 """CPython for Windows, which runs under Wine."""
+OLD_PYTHON = ROOT / ".venv/old-python/bin/python"
+"""Runs old releases of Kafka's clients, which have no builds for a current Python."""
 SKIP_PREFIX = "needs "
 
 
@@ -110,6 +112,7 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "network-namespaces": lambda: os.geteuid() == 0 and _installed("ip", "nft", "unshare"),
     "nginx": partial(_installed, "nginx"),
     "node": lambda: _has_version("26", "node", "--version") and _installed("npm"),
+    "old-python": OLD_PYTHON.exists,
     "php": partial(succeeds, "php", "-r", "exit(extension_loaded('curl') ? 0 : 1);"),
     "postgresql": partial(_installed, "initdb"),
     "prometheus": partial(_installed, "prometheus", "promtool"),

@@ -123,9 +123,9 @@ def _quix(folder: Path) -> list[str]:
     return python_with("quix", folder, QUIX)
 
 
-def python_with(module: str, folder: Path, *packages: str) -> list[str]:
+def python_with(module: str, folder: Path, *packages: str, python: str | Path = sys.executable) -> list[str]:
     """Install packages into a new environment, and return the command for a Python program that runs in it."""
-    subprocess.run([sys.executable, "-m", "venv", folder], check=True, timeout=BUILD_S)
+    subprocess.run([python, "-m", "venv", folder], check=True, timeout=BUILD_S)
     interpreter = str(folder / "bin" / "python")
     fetch([interpreter, "-m", "pip", "install", "--quiet", *packages], folder)
     return [interpreter, "-W", "ignore", "-m", f"tests.compat.clients.python.{module}"]

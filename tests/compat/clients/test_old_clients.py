@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.clients.programs import BUILD_S, EVERYTHING, HERE, LIMIT_S, fetch, java, python_with, run, tool
+from tests.needs import OLD_PYTHON
 from tests.support.client_cluster import Cluster, cluster
 
 __all__ = ["cluster"]
@@ -108,9 +109,10 @@ def test_spring_boot(cluster: Cluster, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("release", PYTHON)
+@pytest.mark.needs("old-python")
 def test_python_client(release: str, cluster: Cluster, tmp_path: Path) -> None:
     program, missing = PYTHON[release]
-    command = python_with(program, tmp_path / "venv", release, *CODEC_PACKAGES)
+    command = python_with(program, tmp_path / "venv", release, *CODEC_PACKAGES, python=OLD_PYTHON)
     outcome = run([*command, cluster.bootstrap], cluster.kill_leader, tmp_path / "errors")
     assert outcome.passed == [check for check in EVERYTHING if check not in missing], (outcome.failed, outcome.errors)
 
