@@ -100,6 +100,13 @@ class Impairments(Links):
             total += amount
         return total
 
+    def hit_once(self, kind: ImpairmentKind, node: int, counted: set[int]) -> float:
+        """Return `amount` for an operation that lasts, and count it for each fault that is not yet in `counted`."""
+        faults = {fault for fault, _ in self._by_place.get((kind, node, 0), ())} - counted
+        self.hits.update(faults)
+        counted |= faults
+        return self.amount(kind, node)
+
     def hit_by_chance(self, kind: ImpairmentKind, node: int, peer: int = 0) -> bool:
         """Decide whether an impairment whose amount is a probability affects an operation, and count it."""
         chance = self.amount(kind, node, peer)
@@ -217,9 +224,9 @@ class ImpairedDisk:
             raise OSError(errno.EMFILE, "Too many open files", path)
 
     async def _impair_sync(self) -> None:
-        left_s = self._impairments.hit("slow-sync", self._node)
-        # The fault may end, or be followed by a weaker one.
-        while (left_s := min(left_s, self._impairments.amount("slow-sync", self._node))) > 0:
+        left_s, counted = inf, set[int]()
+        # The fault may end, or be followed by another one.
+        while (left_s := min(left_s, self._impairments.hit_once("slow-sync", self._node, counted))) > 0:
             await asyncio.sleep(min(left_s, HANG_POLL_S))
             left_s -= HANG_POLL_S
         if self._impairments.hit("failing-sync", self._node):
