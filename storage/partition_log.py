@@ -292,6 +292,10 @@ class PartitionLog:
         removes = Removable(markers=may_purge, tombstones=may_purge and is_whole)
         return await self._compactor.compact_log(end_offset, now_ms, removes, limits)
 
+    def interrupt_compaction(self) -> None:
+        """Let a running compaction end at its next step. The segments that it has replaced stay."""
+        self._compactor.interruptions += 1
+
     async def until_compacted(self) -> None:
         """Wait for the end of a running compaction or repair."""
         async with self._compactor.lock:

@@ -63,6 +63,8 @@ class Compactor:
         self.lock = asyncio.Lock()
         """Held while segments are rewritten, also by a repair."""
         self._stopped = False  # Set once, when the log is closed.
+        self.interruptions = 0
+        """A run ends if this changes."""
         self._unreadable: set[int] = set()  # The base offsets of the undecodable batches that were reported.
 
     async def compact_log(
@@ -124,7 +126,7 @@ def _facts(segment: Segment) -> DirtyFacts:
 
 
 class _Interrupted(Exception):  # noqa: N818 - no error
-    """The log was truncated or closed in the meantime, so the data read from it is no longer valid."""
+    """The run must end: somebody waits for that, or the log was truncated or closed, so what was read is invalid."""
 
 
 class _Run:
@@ -150,6 +152,7 @@ class _Run:
         self._begun_before: dict[int, frozenset[int]] = {}
         """`SegmentSource.begun_before` by base offset, as of the start of the run."""
         self._truncations = self._log.truncations  # That of the log when the run began. The run ends if it changes.
+        self._interruptions = compactor.interruptions
         self._segments_done = self._bytes_before = self._bytes_after = 0
 
     async def compact(self) -> CompactionResult:
@@ -214,6 +217,7 @@ class _Run:
             return False
         return (
             not self._compactor.is_over
+            and self._compactor.interruptions == self._interruptions
             and log.truncations == self._truncations
             and set(self._remaining).issubset(log.segments)
         )

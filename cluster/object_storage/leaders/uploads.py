@@ -113,6 +113,9 @@ class Uploader:
         transaction on, which counts as aborted there, and those that were deleted since the cut began.
         """
         if has_erased_records(partition):
+            # A compaction can take hours, and the restore point of the whole cluster would wait for it. The next
+            # one can finish: only its end makes another upload necessary.
+            partition.log.interrupt_compaction()
             await self.replace_backup(partition, cut.leader_epoch, cut.stable_offset)
         while uploaded_offset(partition) < cut.stable_offset:
             await self.upload(partition, cut.leader_epoch, cut.stable_offset)

@@ -1,4 +1,6 @@
-"""Uploads of offsets whose batches compaction has removed, by a leader whose `compacted_offset` does not say so."""
+"""Uploads of compacted logs, also by a leader whose `compacted_offset` does not say that batches were removed."""
+
+import asyncio
 
 import pytest
 
@@ -48,6 +50,28 @@ async def require_repair(cluster: BackedUpCluster, *, lost: list[str]) -> None:
     assert await cluster.problems_of(await cluster.back_up()) == []
     async with restored(cluster) as successor:
         assert (await successor.read()).items() >= records.items()
+
+
+async def test_a_restore_point_does_not_wait_for_a_long_compaction(monkeypatch) -> None:
+    async def endless(steps, is_valid, is_urgent) -> None:
+        began.set()
+        await until(lambda: not is_valid(), 100 * LIMIT_S, "the interruption")
+
+    async with backed_up_cluster(5) as cluster:
+        await create_without_node_3(cluster)
+        await cluster.fill(FIRST_UPLOAD)
+        await cluster.back_up()
+        # The next restore point must upload this log again, because the objects have records that it has lost.
+        await compact(cluster, range(FIRST_UPLOAD.stop, END))
+        log, began = cluster.replica().log, asyncio.Event()
+        with monkeypatch.context() as patch:
+            patch.setattr(log.disk, "in_background", endless)
+            await cluster.fill(range(END, 2 * END))
+            await cluster.configure({"min.compaction.lag.ms": "0"})
+            await began.wait()
+            point = await cluster.back_up()
+        assert await cluster.problems_of(point) == []
+        await until(lambda: log.compacted_offset > END, LIMIT_S, "the next compaction")
 
 
 async def test_a_lost_object_is_uploaded_again_although_its_last_batch_was_removed() -> None:
