@@ -34,7 +34,8 @@ table inet firewall {{
 """
 STAND_INS = {
     "ssh": """init=$(cat "$(dirname "$0")/${1#root@}.pid"); shift
-exec nsenter --target $init --all env -i -C /home HOME=/home PATH=/usr/local/bin:/usr/sbin:/usr/bin bash -c "$*"
+path=/usr/local/bin:/usr/local/python/bin:/usr/sbin:/usr/bin
+exec nsenter --target $init --all env -i -C /home HOME=/home PATH=$path bash -c "$*"
 """,
     "scp": """target=${!#}; path=${target#*:}; [[ $path == /* ]] || path=/home/$path
 exec cp "${@:1:$#-1}" "/proc/$(cat "$(dirname "$0")/$(echo "${target%%:*}" | cut -d@ -f2).pid")/root$path"
