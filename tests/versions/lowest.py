@@ -58,13 +58,14 @@ def run_in_new_environment(constraints: Sequence[str], tests: Sequence[str]) -> 
 
 
 def lower_ends() -> list[str]:
-    """Return `name==version` for each dependency of the wheel. Raises ValueError if one has no lower bound."""
+    """Return `name==version` for each dependency on this platform. Raises ValueError if one has no lower bound."""
     pins = []
     for requirement in map(Requirement, requirements()):
         lowest = [bound.version for bound in requirement.specifier if bound.operator == ">="]
         if not lowest:
             raise ValueError(f"{requirement} has no lower end (>=)")
-        pins.append(f"{requirement.name}=={lowest[0]}")
+        if not requirement.marker or requirement.marker.evaluate():
+            pins.append(f"{requirement.name}=={lowest[0]}")
     return pins
 
 
