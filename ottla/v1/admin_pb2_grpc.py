@@ -5,7 +5,7 @@ import warnings
 
 from ottla.v1 import admin_pb2 as ottla_dot_v1_dot_admin__pb2
 
-GRPC_GENERATED_VERSION = '1.75.1'
+GRPC_GENERATED_VERSION = '1.82.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in ottla/v1/admin_pb2_grpc.py depends on'
+        + ' but the generated code in ottla/v1/admin_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class AdminServiceStub(object):
+class AdminServiceStub:
     """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
     metadata to the active controller responds when the change is committed and applied on this node.
     """
@@ -258,7 +258,7 @@ class AdminServiceStub(object):
                 _registered_method=True)
 
 
-class AdminServiceServicer(object):
+class AdminServiceServicer:
     """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
     metadata to the active controller responds when the change is committed and applied on this node.
     """
@@ -813,7 +813,7 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class AdminService(object):
+class AdminService:
     """Describes and changes the cluster. Each method says which node takes it. A node that forwards a change of the
     metadata to the active controller responds when the change is committed and applied on this node.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from ottla.v1 import groups_pb2 as ottla_dot_v1_dot_groups__pb2
 
-GRPC_GENERATED_VERSION = '1.75.1'
+GRPC_GENERATED_VERSION = '1.82.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in ottla/v1/groups_pb2_grpc.py depends on'
+        + ' but the generated code in ottla/v1/groups_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class GroupServiceStub(object):
+class GroupServiceStub:
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
@@ -99,7 +99,7 @@ class GroupServiceStub(object):
                 _registered_method=True)
 
 
-class GroupServiceServicer(object):
+class GroupServiceServicer:
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the
@@ -255,7 +255,7 @@ def add_GroupServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class GroupService(object):
+class GroupService:
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
     Kafka protocol, either the classic group protocol or KIP-848. Any node answers FindCoordinator. ListGroups returns
     the groups that the called node coordinates. Any node forwards DescribeGroups, DeleteGroups and DeleteOffsets to the

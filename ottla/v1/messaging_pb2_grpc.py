@@ -5,7 +5,7 @@ import warnings
 
 from ottla.v1 import messaging_pb2 as ottla_dot_v1_dot_messaging__pb2
 
-GRPC_GENERATED_VERSION = '1.75.1'
+GRPC_GENERATED_VERSION = '1.82.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + f' but the generated code in ottla/v1/messaging_pb2_grpc.py depends on'
+        + ' but the generated code in ottla/v1/messaging_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class MessagingServiceStub(object):
+class MessagingServiceStub:
     """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
     never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
@@ -78,7 +78,7 @@ class MessagingServiceStub(object):
                 _registered_method=True)
 
 
-class MessagingServiceServicer(object):
+class MessagingServiceServicer:
     """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
     never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
@@ -205,7 +205,7 @@ def add_MessagingServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class MessagingService(object):
+class MessagingService:
     """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
     never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
