@@ -20,7 +20,7 @@ from ottla.storage.errors import InvalidTimestampError
 from tests.simulation.brokers import TOPIC, connect_clients, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
-from tests.simulation.topic_cluster import numbered
+from tests.simulation.topic_cluster import EXPIRE_AFTER_A_WEEK, numbered
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
@@ -28,14 +28,15 @@ pytestmark = pytest.mark.virtual_time
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
 BATCHES = 30
+SEGMENTS = {"segment.bytes": "1048576"}
 
 
 async def started(seed: int, nodes: int) -> SimCluster:
     """Start a cluster whose topic has several small segments; retention is checked every second."""
     cluster = SimCluster(seed, nodes, log_retention_check_interval_ms=1000)
+    cluster.static |= EXPIRE_AFTER_A_WEEK
     cluster.start_all()
-    configs = {"segment.bytes": "1048576", "retention.ms": str(7 * DAY_MS)}
-    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **configs)
+    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **SEGMENTS)
     await until(lambda: all(agrees(each) for each in cluster.brokers()), 10.0, "clocks that agree")
     broker = cluster.node(leader_id(cluster) or 0).broker
     assert broker is not None
@@ -234,9 +235,9 @@ def test_setting_the_clocks_expires_nothing(nodes: int, days: int, monkeypatch: 
         cluster = SimCluster(6, nodes, log_retention_check_interval_ms=1000)
         for node in cluster.nodes:
             node.clock_off_ms = days * DAY_MS
+        cluster.static |= EXPIRE_AFTER_A_WEEK
         cluster.start_all()
-        configs = {"segment.bytes": "1048576", "retention.ms": str(7 * DAY_MS)}
-        await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **configs)
+        await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes), **SEGMENTS)
         await create_offsets_topic(cluster)
         await commit(await serving(cluster), "idle", {0: 7})
         leader = await leading(cluster)
@@ -273,6 +274,7 @@ def test_a_leader_that_boots_with_a_wrong_clock_expires_nothing(
 
     async def run() -> None:
         async with replicated_topic((1, 2, 3), seed=seed) as cluster:
+            await cluster.configure(EXPIRE_AFTER_A_WEEK, topic=None)
             await cluster.fill(range(10))
             await cluster.commit_offset(1)
             await outage_with_a_wrong_clock(cluster, days)
@@ -295,6 +297,7 @@ def test_a_leader_that_boots_with_a_wrong_clock_expires_nothing(
 @pytest.mark.parametrize("has_crashed", [True, False])
 async def test_a_start_with_a_wrong_clock_and_without_a_quorum_does_not_age_the_logs(has_crashed: bool) -> None:
     async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.configure(EXPIRE_AFTER_A_WEEK, topic=None)
         await cluster.fill(range(10))
         await (cluster.kill(1) if has_crashed else cluster.node(1).leave())
         await cluster.kill(2, 3)
@@ -310,6 +313,7 @@ async def test_a_start_with_a_wrong_clock_and_without_a_quorum_does_not_age_the_
 
 async def test_the_middle_one_of_three_different_clocks_expires_nothing() -> None:
     async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.configure(EXPIRE_AFTER_A_WEEK, topic=None)
         await cluster.fill(range(10))
         cluster.node(1).clock_off_ms = 8 * DAY_MS
         cluster.node(3).clock_off_ms = 30 * DAY_MS
@@ -335,6 +339,7 @@ class UnevenHosts(ReplicatedTopic):
 )
 async def test_a_host_with_most_of_the_nodes_does_not_outvote_the_others(down: tuple[int, ...], problem: str) -> None:
     cluster = UnevenHosts(1, 5, log_retention_check_interval_ms=500)
+    cluster.static |= EXPIRE_AFTER_A_WEEK
     for node in cluster.nodes:
         node.voters = (1, 2, 3)
     cluster.start_all()

@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from tests.simulation.transactions.clients import RawProducer
 
 LIMIT_S = 30.0
+EXPIRE_AFTER_A_WEEK = {"cluster.defaults": "kafka"}
+"""By default, records and offsets never expire, so a wrong clock would have nothing to delete."""
 
 
 async def retried[T](request: Callable[[], Awaitable[T]]) -> T:

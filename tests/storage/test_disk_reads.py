@@ -5,6 +5,7 @@ import errno
 import os
 import random
 import threading
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -111,10 +112,13 @@ def test_a_real_file_returns_only_what_is_cached(tmp_path: Path, monkeypatch: py
         raise OSError(errno.EOPNOTSUPP, "Operation not supported")
 
     disk = RealDisk(tmp_path)
-    file = disk.open("file", create=True)
-    file.append(b"old new")
-    assert bytes(file.read_cached(4, 100)) == b"new"
+    with closing(disk.open("file", create=True)) as file:
+        file.append(b"old new")
+        assert bytes(file.read_cached(4, 100)) == b"new"
+    # Some builds of Python lack RWF_NOWAIT, and would not call `preadv`.
+    monkeypatch.setattr(real_file, "NO_WAIT", 8)
     monkeypatch.setattr(real_file, "RECENT_BYTES", 3)
+    file = disk.open("file")
     for preadv in (lambda *_: 1, unsupported):
         monkeypatch.setattr(os, "preadv", preadv)
         with pytest.raises(BlockingIOError):

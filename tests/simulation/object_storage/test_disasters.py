@@ -24,6 +24,7 @@ from tests.simulation.object_storage.backed_up import (
     BackedUpCluster,
     backed_up_cluster,
 )
+from tests.simulation.topic_cluster import EXPIRE_AFTER_A_WEEK
 from tests.support.seeds import seeds
 
 DAY_MS = 86_400_000
@@ -169,6 +170,7 @@ class Disasters:
 async def test_a_backup_loses_nothing_that_a_disk_had_and_says_what_it_has_lost(seed: int) -> None:
     configs = (SMALL_SEGMENTS, TIERED, COMPACTED)[seed % 3]
     async with backed_up_cluster(3, seed=seed) as cluster:
+        await cluster.configure(EXPIRE_AFTER_A_WEEK, topic=None)
         invariants = BackupInvariants(cluster)
         disasters = Disasters(cluster, configs)
         unclean = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}

@@ -15,7 +15,7 @@ from ottla.kraft.metadata.records import CLUSTER
 from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S, TIERED, URL, backed_up_cluster, restored
-from tests.simulation.topic_cluster import numbered
+from tests.simulation.topic_cluster import EXPIRE_AFTER_A_WEEK, numbered
 from tests.simulation.transactions.clients import RawProducer
 
 pytestmark = pytest.mark.virtual_time
@@ -48,6 +48,7 @@ async def test_a_clock_that_was_behind_expires_no_remote_record(history: str) ->
             node.clock_off_ms = off_ms
 
     async with backed_up_cluster(1 if history == "one old record" else 3) as cluster:
+        await cluster.configure(EXPIRE_AFTER_A_WEEK, topic=None)
         await cluster.create(TIERED)
         if history == "one old record":
             await cluster.fill(range(20))
