@@ -5,7 +5,7 @@ again wants to end with the first task, and to handle that task's own error.
 """
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Iterable
+from collections.abc import Awaitable, Collection, Coroutine, Iterable
 from typing import Any
 
 
@@ -47,28 +47,38 @@ async def shielded[T](future: asyncio.Future[T]) -> T:
 async def run_until_first_ends(*work: Coroutine[Any, Any, object] | asyncio.Future[Any]) -> None:
     """Run all at once until one returns or fails; then cancel the others and wait for them.
 
-    Raises the error of the coroutine that failed first, and nothing if one has returned.
+    Raises the error of the coroutine that failed first, and nothing if one has returned. Other errors become notes.
     """
     loop = asyncio.get_running_loop()
     # Not a TaskGroup, for the reason in this module's docstring. The `finally` block cancels and awaits every task.
     tasks = [each if isinstance(each, asyncio.Future) else loop.create_task(each) for each in work]
     try:
-        await wait_for_futures(tasks, until_first=True)
-        ended = [task for task in tasks if task.done() and not task.cancelled()]
-    finally:
-        for task in tasks:
-            task.cancel()
         try:
-            await wait_for_futures(tasks)
-        except asyncio.CancelledError:
-            # The caller may close what the tasks still use.
-            await run_uncancelled(wait_for_futures(tasks))
-            raise
-    for task in ended:
-        task.result()
+            await wait_for_futures(tasks, until_first=True)
+            ended = [task for task in tasks if task.done()]
+        finally:
+            await _cancel_and_wait(tasks)
+        for task in ended + tasks:
+            if not task.cancelled():
+                task.result()
+    except BaseException as first:
+        # A read of a gRPC call that has just broken ends with the call's error even if it is cancelled. asyncio would
+        # print each error that nobody has retrieved.
+        for task in tasks:
+            if task.done() and not task.cancelled() and task.exception() not in (None, first):
+                first.add_note(f"another task raised {task.exception()!r}")
+        raise
+
+
+async def _cancel_and_wait(tasks: Collection[asyncio.Future[Any]]) -> None:
     for task in tasks:
-        if not task.cancelled():
-            task.result()
+        task.cancel()
+    try:
+        await wait_for_futures(tasks)
+    except asyncio.CancelledError:
+        # The caller may close what the tasks still use.
+        await run_uncancelled(wait_for_futures(tasks))
+        raise
 
 
 async def run_uncancelled[T](work: asyncio.Future[T] | Coroutine[Any, Any, T], grace_s: float | None = None) -> T:

@@ -1,6 +1,7 @@
 """Concurrent tasks that end together."""
 
 import asyncio
+import gc
 
 import pytest
 
@@ -82,3 +83,29 @@ async def test_a_cancellation_during_the_cleanup_still_waits_for_all_coroutines(
     with pytest.raises(asyncio.CancelledError):
         await task
     assert has_ended.is_set()
+
+
+@pytest.mark.parametrize("first", [ValueError, asyncio.CancelledError])
+async def test_an_error_during_the_cleanup_is_noted_on_the_first_one_and_not_logged(first: type[BaseException]) -> None:
+    loop, logged = asyncio.get_running_loop(), []
+    loop.set_exception_handler(lambda _, context: logged.append(context["message"]))
+    caller = asyncio.current_task()
+
+    async def read() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise ConnectionError("closed")
+
+    async def write() -> None:
+        if first is ValueError:
+            raise ValueError
+        caller.cancel()
+
+    with pytest.raises(first) as raised:
+        await run_until_first_ends(read(), write())
+    caller.uncancel()
+    notes = getattr(raised.value, "__notes__", [])
+    del raised
+    gc.collect()
+    assert (logged, notes) == ([], ["another task raised ConnectionError('closed')"])
