@@ -116,6 +116,9 @@ class ShopHistory(Workers):
                 ]
                 for each in sent:
                     await each
+                # A crash seldom hits this moment.
+                if self.rng.random() < 0.05:
+                    raise ConnectionError("the connection broke before the rows were deleted")
                 async with database.transaction(shop) as transaction:
                     transaction.add(partial(database.delete, rows))
             except ConnectionError:
