@@ -46,6 +46,8 @@ SETTINGS = {
     "super.users": "User:ANONYMOUS",
     "allow.everyone.if.no.acl.found": "true",
 }
+BUILD_VARIABLES = {"CXXFLAGS": "-Wno-template-body"}
+"""Otherwise GCC refuses Debian's RapidJSON, and librdkafka skips the tests that read its statistics."""
 MISSING = "Kafka passes these, this broker does not:"
 EXCEPTION = re.compile(r"^\| (?P<suite>[a-z-]+) \| `(?P<test>[^`]+)` \| (?P<why>.+) \|$", re.MULTILINE)
 
@@ -87,7 +89,7 @@ def run_script(folder: Path, *command: str, **variables: str) -> str:
             text=True,
             timeout=LIMIT_S,
             check=False,
-            env=os.environ | variables,
+            env=os.environ | BUILD_VARIABLES | variables,
         )
     print(done.stdout)
     assert done.returncode <= 1, f"the suite could not run: {done.stdout[-2000:]}"
