@@ -236,7 +236,7 @@ class App(Router):
             beginning.cancel()
             stopped.set()
 
-        # A second signal ends the process, even if a handler hangs.
+        # A second Ctrl-C ends the process, even if a handler hangs.
         with on_stop_signal(stop):
             await wait_for_futures([beginning])
             if beginning.cancelled():

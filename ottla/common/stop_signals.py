@@ -17,31 +17,35 @@ else:
 def on_stop_signal(first: Callable[[], object], *, later: Callable[[], object] | None = None) -> Iterator[None]:
     """Call `first` in the running event loop after SIGTERM or Ctrl-C. Use it in the main thread.
 
-    `later` is called for each further signal. Without it, these have their default effect and end the program.
+    `later` is called for each further signal. Without it, a further Ctrl-C ends the program, and a further SIGTERM is
+    ignored: a child process may get one from a service manager such as systemd, and another from its parent.
     """
 
     def handle_first() -> None:
-        _set_handler(later)
+        for number in STOP_SIGNALS:
+            ignore = (lambda: None) if number == signal.SIGTERM else None
+            _set_handler(number, later or ignore)
         first()
 
     if sys.platform == "win32":
         # A signal wakes the loop through a socket. If that is busy, the loop wakes anyway: print no traceback.
         signal.set_wakeup_fd(signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
-    _set_handler(handle_first)
+    for number in STOP_SIGNALS:
+        _set_handler(number, handle_first)
     try:
         yield
     finally:
-        _set_handler(None)
+        for number in STOP_SIGNALS:
+            _set_handler(number, None)
 
 
-def _set_handler(callback: Callable[[], object] | None) -> None:
+def _set_handler(number: signal.Signals, callback: Callable[[], object] | None) -> None:
     loop = asyncio.get_running_loop()
-    for number in STOP_SIGNALS:
-        if sys.platform == "win32":
-            # Its event loops lack `add_signal_handler`.
-            default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
-            signal.signal(number, default if callback is None else lambda *_: loop.call_soon_threadsafe(callback))
-        elif callback is None:
-            loop.remove_signal_handler(number)
-        else:
-            loop.add_signal_handler(number, callback)
+    if sys.platform == "win32":
+        # Its event loops lack `add_signal_handler`.
+        default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+        signal.signal(number, default if callback is None else lambda *_: loop.call_soon_threadsafe(callback))
+    elif callback is None:
+        loop.remove_signal_handler(number)
+    else:
+        loop.add_signal_handler(number, callback)

@@ -216,7 +216,10 @@ class WorkerPool:
         self._workers.discard(worker)
         # A sum that decreases would look like a restart of all processes.
         self._past = summed((), [*self._past, *worker.last.handlers])
-        if self._stopping.is_set() and has_loaded and code != ExitCode.OK and self._exit_code is ExitCode.OK:
+        # SIGTERM itself ends a process only before or after its app runs.
+        has_failed = has_loaded and code not in (ExitCode.OK, -signal.SIGTERM)
+        if self._stopping.is_set() and has_failed and self._exit_code is ExitCode.OK:
+            echo(f"ottla: a process has not stopped cleanly ({_cause(code)})", err=True)
             self._exit_code = ExitCode.FAILED
         return code
 

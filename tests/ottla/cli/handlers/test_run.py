@@ -61,6 +61,17 @@ def test_a_running_handler_comes_to_its_end(service: Service, ottla_cluster: Clu
     assert "INFO    ottla: process" in service.text("said")
 
 
+def test_a_process_ends_in_order_after_two_sigterms(service: Service, ottla_cluster: Cluster, topic: str) -> None:
+    """systemd sends one to every process of a service, and `ottla run` passes its own on."""
+    module = service.folder / "worker.py"
+    module.write_text(module.read_text().replace("    yield\n", "    yield\n    os.kill(os.getpid(), 15)\n"))
+    process = service.run("worker:app")
+    ottla_cluster.send(topic, ["good"])
+    service.until(lambda: service.text("handled") == "good\n")
+    assert service.stop(process) == 0
+    assert service.text("ended") == service.text("began")
+
+
 @pytest.mark.level("nightly")
 def test_a_process_that_dies_is_replaced(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     (service.folder / "deadly").touch()

@@ -80,6 +80,19 @@ def test_an_app_that_has_never_loaded_ends_the_pool(folder: Path, source: str) -
     assert asyncio.run(work()) is ExitCode.UNSERVABLE
 
 
+async def test_a_stop_before_the_app_handles_signals_is_no_failure(folder: Path) -> None:
+    (folder / "service.py").write_text(APP + "app.run = lambda: (pathlib.Path('loaded').touch(), signal.pause())")
+    pool = WorkerPool("service", 1)
+    running = asyncio.create_task(pool.run())
+    try:
+        async with asyncio.timeout(LIMIT_S):
+            while not (folder / "loaded").exists() and not running.done():
+                await asyncio.wait([running], timeout=0.02)
+    finally:
+        pool.stop()
+    assert await running is ExitCode.OK
+
+
 @pytest.mark.level("nightly")
 def test_a_process_that_holds_the_gil_is_replaced(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
