@@ -32,6 +32,8 @@ class GlobalHistory:
     def __init__(self, durable_copies: Callable[[int, int], set[int]]) -> None:
         self._durable_copies = durable_copies
         self.committed: list[tuple[int, bytes]] = [(0, b"")]
+        self.committed_in: dict[int, int] = {0: 0}
+        """For each term, the last index that was committed in it."""
         self.leaders: dict[int, int] = {}
         self.votes: dict[tuple[int, bytes, int], int] = {}
         self.written: dict[tuple[int, int], tuple[int, bytes]] = {}
@@ -63,7 +65,8 @@ class GlobalHistory:
             )
             return
         self.leaders[node.term] = core.node_id
-        last = self.last_committed
+        # Late votes may elect a node after a later term has committed more. Such a leader cannot commit anything.
+        last = max(index for term, index in self.committed_in.items() if term < node.term)
         assert core.log.last_index >= last, f"leader completeness: {last} is missing"
         if last >= core.log.base_index:
             assert core.log.term_at(last) == self.committed[last][0], (
@@ -81,6 +84,7 @@ class GlobalHistory:
             else:
                 assert index == self.last_committed + 1, f"a gap before committed index {index}"
                 self.committed.append((entry.term, entry.data))
+                self.committed_in[node.term] = index
                 voters = node.membership.voters
                 copies = self._durable_copies(index, entry.term) & voters
                 assert len(copies) > len(voters) // 2, (

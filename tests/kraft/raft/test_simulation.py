@@ -28,6 +28,11 @@ def simulate(seed: int) -> Simulation:
     return simulation
 
 
+def test_a_node_that_late_votes_elect_in_an_outdated_term_does_no_harm() -> None:
+    terms = [term for _, term, _ in simulate(202701080514).leader_changes]
+    assert terms[:3] == [1, 3, 2]
+
+
 @pytest.mark.parametrize("first", seeds(SEEDS, step=SEEDS_PER_TEST))
 def test_random_schedules_keep_all_invariants_and_converge(first: int) -> None:
     committed = reads = events = lost = 0
