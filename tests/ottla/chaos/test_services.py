@@ -29,7 +29,7 @@ pytestmark = pytest.mark.level("ci")
 NIGHTLY = pytest.mark.level("nightly")
 """For a variant of a case that runs at the level `ci`."""
 
-Mistake = Literal["", "commits first", "reorders", "hangs", "does nothing"]
+Mistake = Literal["", "repeats", "commits first", "reorders", "hangs", "does nothing"]
 SCENARIO = """
 seconds = 12
 workload = { rate = 1, producers = ["grpc"], consumers = [], groups = [] }
@@ -104,6 +104,8 @@ class Billing:
             records = await consumer.poll()
             for record in reversed(records) if self._mistake == "reorders" else records:
                 queue.put_nowait(record)
+                if self._mistake == "repeats" and record.offset == 0:
+                    queue.put_nowait(record)
             if self._mistake != "commits first":
                 await queue.join()
                 await producer.flush()
@@ -158,8 +160,9 @@ def verdict_on(billing: Billing, keys: str, interrupt_at_s: float | None = None)
     "keys",
     [RECORDS + TO_TOPIC + 'ordered = true\ngroup = "billing"', pytest.param(REQUESTS + TO_DATABASE, marks=NIGHTLY)],
 )
-def test_a_correct_service_passes(keys: str) -> None:
-    verdict = verdict_on(Billing(), keys)
+def test_a_service_that_handles_each_input_at_least_once_passes(keys: str) -> None:
+    # A kill alone repeats nothing if it happens to follow a commit.
+    verdict = verdict_on(Billing("repeats"), keys)
     assert verdict.result == "pass", verdict.explanation
     assert {fault.role for fault in verdict.faults} >= {"app"}
     assert verdict.service.repeated
