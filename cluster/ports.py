@@ -34,6 +34,13 @@ class SocketSecurity(Protocol):
         ...
 
 
+class _Refusal(asyncio.Protocol):
+    """Closes a connection that was accepted just before its listener stopped."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()
+
+
 class ListeningPort:
     """The TCP port of a listener. It refuses connections until `start_accepting`."""
 
@@ -43,6 +50,7 @@ class ListeningPort:
         self._endpoint = endpoint
         self._security = security
         self._server: asyncio.Server | None = None
+        self._has_stopped = False
         try:
             self.socket = _bound_socket(endpoint)
         except OSError as error:
@@ -51,8 +59,12 @@ class ListeningPort:
 
     async def start_accepting(self, new_protocol: Callable[[], asyncio.BaseProtocol]) -> None:
         """Give each connection a new protocol. Raises ListenerError if another process now listens on the port."""
-        security = self._security
-        factory = new_protocol if security is None else lambda: security.socket_protocol(new_protocol())
+
+        def factory() -> asyncio.BaseProtocol:
+            if self._has_stopped:
+                return _Refusal()
+            return new_protocol() if self._security is None else self._security.socket_protocol(new_protocol())
+
         try:
             self._server = await asyncio.get_running_loop().create_server(factory, sock=self.socket, backlog=BACKLOG)
         except OSError as error:
@@ -60,7 +72,15 @@ class ListeningPort:
 
     def stop_accepting(self) -> None:
         """Release the port, and close the connections that are not established."""
-        (self._server or self.socket).close()
+        if self._has_stopped:
+            return
+        self._has_stopped = True
+        if self._server is not None and isinstance(loop := self._server.get_loop(), asyncio.SelectorEventLoop):
+            # There, `Server.close` leaks a socket that was just accepted and has no transport yet.
+            loop.remove_reader(self.socket)
+            self.socket.close()
+        else:
+            (self._server or self.socket).close()
         if self._security is not None:
             self._security.abort_handshakes()
 
