@@ -1,9 +1,11 @@
 """Parses and checks keys and certificates, and hands them to OpenSSL. Import it only when TLS is configured."""
 
+import ctypes
 import ipaddress
 import os
 import re
 import ssl
+import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -22,6 +24,7 @@ PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 RSA_BITS_MIN = 2048
 CURVES = ("secp256r1", "secp384r1")
 """The curves that both OpenSSL and gRPC's BoringSSL offer by default."""
+MFD_CLOEXEC = 1
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
 _CONVERT = "convert a JKS or PKCS12 store with `openssl pkcs12`"
 
@@ -166,8 +169,12 @@ def _private_file(data: bytes) -> Iterator[str]:
     """Yield the name of a file with this content: Python's `ssl` reads keys only from files. On Linux the file exists
     only in memory.
     """
-    if hasattr(os, "memfd_create") and Path("/proc/self/fd").is_dir():
-        with os.fdopen(os.memfd_create("key"), "wb") as memory:
+    # Some builds of Python, such as conda-forge's, lack `os.memfd_create`.
+    libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
+    if libc is not None and hasattr(libc, "memfd_create") and Path("/proc/self/fd").is_dir():
+        if (fd := libc.memfd_create(b"key", MFD_CLOEXEC)) < 0:
+            raise OSError(ctypes.get_errno(), f"memfd_create has failed: {os.strerror(ctypes.get_errno())}")
+        with os.fdopen(fd, "wb") as memory:
             memory.write(data)
             memory.flush()
             yield f"/proc/self/fd/{memory.fileno()}"
