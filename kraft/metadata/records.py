@@ -24,7 +24,7 @@ from ottla.migrations.metadata_log import with_chain_offsets
 
 MIN_METADATA_LEVEL = 7
 """The lowest level at which a broker of this release runs. A cluster that is stored at a lower one is raised first."""
-LATEST_METADATA_LEVEL = 8
+LATEST_METADATA_LEVEL = 9
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)

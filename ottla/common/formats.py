@@ -11,6 +11,8 @@ from ottla.errors import ErrorCode, OttlaError
 
 LEVEL_8 = 8
 """The first level at which no node is older than 0.6.0. Everything that 0.5.0 cannot read or do waits for it."""
+LEVEL_9 = 9
+"""The first level at which no node is older than 0.7.0. Everything that 0.6.0 cannot read or do waits for it."""
 
 
 class UnknownFormatError(OttlaError):

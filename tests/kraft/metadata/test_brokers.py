@@ -109,9 +109,9 @@ def test_a_broker_of_another_cluster_is_rejected() -> None:
 
 def test_a_broker_that_does_not_know_the_level_is_refused() -> None:
     with pytest.raises(
-        UnsupportedMetadataLevelError, match=f"levels 9 to 10, the cluster is at {LATEST_METADATA_LEVEL}"
+        UnsupportedMetadataLevelError, match=f"levels 10 to 11, the cluster is at {LATEST_METADATA_LEVEL}"
     ):
-        Lab(0).call(request(min_metadata_level=9, max_metadata_level=10), replies.BrokerRegistered)
+        Lab(0).call(request(min_metadata_level=10, max_metadata_level=11), replies.BrokerRegistered)
 
 
 def test_a_negative_node_id_is_rejected() -> None:

@@ -185,8 +185,8 @@ def _fewer_and_more_nodes(run: Operator, cluster: LocalCluster) -> None:
     assert "replicas to copy" in run("cluster rebalance --dry-run")
     assert "replicas to copy" in run("cluster rebalance --throttle 50000000")
     assert '"copied_replicas": 0' in run("cluster rebalance --json")
-    assert "metadata level 8" in run("cluster describe")
-    run("cluster raise-level 8")
+    assert "metadata level 9" in run("cluster describe")
+    run("cluster raise-level 9")
 
 
 def _a_lost_majority(run: Operator, cluster: LocalCluster) -> None:

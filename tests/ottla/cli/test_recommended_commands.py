@@ -44,7 +44,7 @@ COMMANDS = {
     "ottla quorum describe": "ottla quorum describe",
     "ottla quorum recover": "ottla quorum recover",
     "ottla quorum remove {}": "ottla quorum remove 3",
-    "ottla cluster raise-level {}": "ottla cluster raise-level 8",
+    "ottla cluster raise-level {}": "ottla cluster raise-level 9",
     "ottla cluster rebalance": ("ottla cluster rebalance"),
     "ottla server --nodes": "ottla server --nodes auto",
     "ottla certs create --nodes-per-host": ("ottla certs create --nodes 3 --nodes-per-host 8"),
