@@ -66,7 +66,7 @@ class ReplicaAck(msgspec.Struct, frozen=True, array_like=True, gc=False):
     has_readers: bool = False
     """Consumers on the follower wait for the high watermark."""
     durable_start_offset: int = 0
-    """The follower has stored that its log starts here. Followers older than 0.6.0 do not say."""
+    """The follower has stored that its log starts here."""
 
 
 class ReplicationGrant(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -18,7 +18,6 @@ from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.callbacks import Callbacks
-from ottla.common.formats import LEVEL_8
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.storage.errors import OffsetOutOfRangeError
@@ -63,7 +62,7 @@ class DeleteRecordsService:
         self, caller: Caller, topic: str, index: int, before_offset: int, timeout_s: float = REPLICATION_TIMEOUT_S
     ) -> RecordDeletion:
         """Delete the records before an offset; -1 means the high watermark. On return the deletion is durable on the
-        ISR, or below metadata level 8 on the leader. With an object store, it is in the metadata.
+        ISR. With an object store, it is in the metadata.
         """
         try:
             check_not_internal(topic)
@@ -102,8 +101,6 @@ async def _store_start(partition: Partition, offset: int, timeout_s: float) -> N
     """Make a deletion durable. Raises ReplicasTimedOutError, NotLeaderOrFollowerError and the log's errors."""
     if partition.log.maintenance.durable_start_offset < offset:
         await partition.log.maintenance.checkpoint()
-    if partition.log.config.metadata_level < LEVEL_8:
-        return
     try:
         async with asyncio.timeout(timeout_s):
             await partition.replicate_deletion(offset)

@@ -170,7 +170,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             ge=1,
             le=LATEST_METADATA_LEVEL,
             description="The metadata level of a cluster that this node forms. Set a lower one if the cluster must be "
-            "able to run the previous release. A level below 7 is raised to 7 at once. `ottla cluster raise-level` "
+            "able to run the previous release. A level below 8 is raised to 8 at once. `ottla cluster raise-level` "
             "changes it later.",
         ),
     ] = LATEST_METADATA_LEVEL

@@ -9,9 +9,7 @@ choice, and has sized its disks for Kafka's defaults. So the setting can be chan
 
 from collections.abc import Mapping
 
-from ottla.common.formats import LEVEL_8
 from ottla.kraft.metadata.config_engine import INT32_MAX
-from ottla.kraft.metadata.errors import InvalidConfigError
 
 DEFAULTS_KEY = "cluster.defaults"
 OTTLA, KAFKA = "ottla", "kafka"
@@ -30,15 +28,3 @@ OWN_DEFAULTS: Mapping[str, str] = {
 def chosen_defaults(cluster_config: Mapping[str, str]) -> str:
     """Return OTTLA or KAFKA."""
     return cluster_config.get(DEFAULTS_KEY, KAFKA)
-
-
-def check_defaults(metadata_level: int, choice: str | None) -> None:
-    """Raise InvalidConfigError unless a cluster can store this choice; None would remove the setting."""
-    if choice is None:
-        raise InvalidConfigError(f"{DEFAULTS_KEY} cannot be unset: set it to {OTTLA} or {KAFKA}")
-    if metadata_level < LEVEL_8:
-        # A node of 0.5.0 would go on deleting.
-        raise InvalidConfigError(
-            f"{DEFAULTS_KEY}={choice} needs metadata level {LEVEL_8}, and the cluster is at {metadata_level}: upgrade "
-            f"all nodes, and run `ottla cluster raise-level {LEVEL_8}`"
-        )

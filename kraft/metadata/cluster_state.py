@@ -2,7 +2,6 @@
 
 import base64
 
-from ottla.common.formats import LEVEL_8
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, OTTLA
 from ottla.kraft.metadata.config_definitions import CLUSTER_ONLY_KEYS
@@ -37,16 +36,14 @@ def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
     draft.emit(FeatureLevel(metadata_level=request.metadata_level))
     random_id = base64.urlsafe_b64encode(draft.rng.randbytes(16)).decode().rstrip("=")
     draft.emit(ClusterId(cluster_id=request.cluster_id or random_id))
-    _write_cluster_defaults(draft, request.metadata_level)
+    _write_cluster_defaults(draft)
     return draft.result(Done())
 
 
-def _write_cluster_defaults(draft: Draft, level: int) -> None:
+def _write_cluster_defaults(draft: Draft) -> None:
     """Write the cluster-wide settings of the controller's static configuration for which the log has no value yet."""
     known = draft.image.cluster_config
     static = {DEFAULTS_KEY: OTTLA, **draft.static}
-    if level < LEVEL_8:
-        del static[DEFAULTS_KEY]
     initial = {key: value for key, value in sorted(static.items()) if key in CLUSTER_ONLY_KEYS and key not in known}
     for key, value in normalised(CLUSTER, initial).items():
         draft.emit(Config(resource_type=CLUSTER.type, name=CLUSTER.name, key=key, value=value))

@@ -88,7 +88,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             pattern=r"^([A-Za-z_][A-Za-z0-9_.]{0,254})?$",
             title="the full name of a message, such as shop.Order",
             description="The Protobuf message of the values. The web console finds it in the node's "
-            "`console.protobuf.descriptor.set`, and shows and takes JSON. It needs metadata level 8.",
+            "`console.protobuf.descriptor.set`, and shows and takes JSON.",
         ),
     ] = ""
     delete_retention_ms: Annotated[
@@ -287,7 +287,7 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             description="Whose defaults apply where nothing is set. `ottla`: records and offsets stay until somebody "
             "sets a retention, and share groups read all committed records. `kafka`: records and offsets are deleted "
             "after seven days. A new cluster has `ottla`, unless it is configured with a `.properties` file or "
-            "`KAFKA_*` variables. It needs metadata level 8."
+            "`KAFKA_*` variables."
         ),
     ] = "kafka"
     default_replication_factor: Annotated[

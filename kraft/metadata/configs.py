@@ -4,13 +4,11 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import structs
 
-from ottla.common.formats import LEVEL_8
 from ottla.kraft.metadata.client_metrics import CLIENT_METRICS_KEYS, check_client_metrics
-from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, check_defaults
+from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, KAFKA, OTTLA
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     KAFKA_TOPIC_KEYS,
-    PROTOBUF_MESSAGE_KEY,
     SAFETY_KEYS,
     TOPIC_KEYS,
     TOPIC_SYNONYMS,
@@ -40,15 +38,6 @@ def normalised(resource: ConfigResource, values: Mapping[str, str]) -> dict[str,
         for key, value in values.items()
         if not _is_ignored(resource, key, value)
     }
-
-
-def check_level(metadata_level: int, values: Mapping[str, str]) -> None:
-    """Raise InvalidConfigError for a setting that a node of an earlier release could not read."""
-    if PROTOBUF_MESSAGE_KEY in values and metadata_level < LEVEL_8:
-        raise InvalidConfigError(
-            f"{PROTOBUF_MESSAGE_KEY} needs metadata level {LEVEL_8}, and the cluster is at {metadata_level}: upgrade "
-            f"all nodes, and run `ottla cluster raise-level {LEVEL_8}`"
-        )
 
 
 def _is_ignored(resource: ConfigResource, key: str, value: str) -> bool:
@@ -107,8 +96,8 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
     old = draft.delta.config(resource)
     values = _values(draft, change, old)
     changed = {key: value for key, value in values.items() if old.get(key) != value}
-    if DEFAULTS_KEY in changed:
-        check_defaults(draft.image.metadata_level, changed[DEFAULTS_KEY])
+    if DEFAULTS_KEY in changed and changed[DEFAULTS_KEY] is None:
+        raise InvalidConfigError(f"{DEFAULTS_KEY} cannot be unset: set it to {OTTLA} or {KAFKA}")
     removes_store = old.get(URL_KEY) and URL_KEY in changed and not changed[URL_KEY]
     if removes_store:
         check_store_is_unused(draft.image)
@@ -126,7 +115,6 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
             if not _is_ignored(resource, key, ""):
                 check(resource, key, None)
         parsed = normalised(resource, change.set)
-        check_level(draft.image.metadata_level, parsed)
         after = {key: value for key, value in old.items() if key not in change.unset} | parsed
         config_layers = draft.config_layers()
         if resource.type == ResourceType.TOPIC:

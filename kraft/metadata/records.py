@@ -22,7 +22,7 @@ from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 from ottla.migrations.metadata_log import with_chain_offsets
 
-MIN_METADATA_LEVEL = 7
+MIN_METADATA_LEVEL = 8
 """The lowest level at which a broker of this release runs. A cluster that is stored at a lower one is raised first."""
 LATEST_METADATA_LEVEL = 9
 

@@ -14,7 +14,7 @@ from ottla.common.wording import counted
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import Permission, ResourceKind, iter_acls
-from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, check_defaults, chosen_defaults
+from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, chosen_defaults
 from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import config_layers, store_url, topic_resource, topic_value
@@ -152,7 +152,6 @@ def _incomplete_ends(request: RestoreMetadata) -> tuple[tuple[str, int, int], ..
 
 def _settings(saved: MetadataImage, image: MetadataImage, hosts: int) -> Iterator[r.Record]:
     if (choice := chosen_defaults(saved.cluster_config)) != chosen_defaults(image.cluster_config):
-        check_defaults(image.metadata_level, choice)
         yield r.Config(resource_type=r.CLUSTER.type, name=r.CLUSTER.name, key=DEFAULTS_KEY, value=choice)
     own_keys = {DEFAULTS_KEY, URL_KEY, *(BACKUP_KEYS & image.cluster_config.keys())}
     for resource, values in saved.configs.items():

@@ -9,7 +9,7 @@ from msgspec import structs
 
 from ottla.common.wording import counted
 from ottla.kraft.metadata import assignments
-from ottla.kraft.metadata.configs import check_level, normalised
+from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value, check_together, topic_resource
 from ottla.kraft.metadata.errors import (
@@ -59,7 +59,6 @@ def _create(draft: Draft, new: NewTopic, voters: Collection[int]) -> CreatedTopi
     """Validate everything, then emit the records: a refused topic leaves no record behind."""
     resource = topic_resource(new.name)
     configs: Mapping[str, str] = normalised(resource, new.configs)
-    check_level(draft.image.metadata_level, configs)
     check_together(structs.replace(draft.config_layers(), topic=configs))
     replicas = _replicas(draft, new, voters)
     topic_id = draft.new_uuid()

@@ -19,7 +19,7 @@ ADVICE_S = 3.0
 DEFAULTS = {
     "ottla": "Ottla's defaults: records and offsets stay unless a topic, the cluster or a node has a retention.",
     "kafka": "Kafka's defaults: records and the offsets of idle groups are deleted after seven days, unless you set "
-    "another retention. From metadata level 8, `ottla cluster configs --set cluster.defaults=ottla` ends that.",
+    "another retention. `ottla cluster configs --set cluster.defaults=ottla` ends that.",
     None: "The cluster's defaults are unknown: `ottla cluster configs` says why.",
 }
 

@@ -9,8 +9,6 @@ from bisect import bisect_right
 
 from ottla.errors import ErrorCode, OttlaError
 
-LEVEL_8 = 8
-"""The first level at which no node is older than 0.6.0. Everything that 0.5.0 cannot read or do waits for it."""
 LEVEL_9 = 9
 """The first level at which no node is older than 0.7.0. Everything that 0.6.0 cannot read or do waits for it."""
 
@@ -52,7 +50,7 @@ REPLICATION = Format("replication protocol")
 DELAYED_RECORD = Format("delayed record")
 MANIFEST = Format("manifest")
 RESTORE_POINT = Format("restore point")
-CURSOR = Format("cursor", (1, 1, LEVEL_8))
+CURSOR = Format("cursor", (1, 1, 1))
 
 # A node writes these before it knows the level, so they keep their version and only get optional fields.
 IDENTITY_FILE = Format("identity file")

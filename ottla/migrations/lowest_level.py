@@ -26,9 +26,9 @@ from ottla.migrations.old_metadata import level_of
 
 log = get_logger("upgrade")
 
-LOWEST_LEVEL = 7
-PREVIOUS_MIN_LEVEL = 6
-"""The previous release names this as its lowest level. All older ones name 1."""
+LOWEST_LEVEL = 8
+PREVIOUS_MIN_LEVEL = 7
+"""The previous release names this as its lowest level. All older ones name less."""
 PAUSE_S, REPEAT_S = 0.2, 30.0
 
 
@@ -74,7 +74,7 @@ def older_nodes_obstacle(answers: Mapping[int, Introduction]) -> str:
     if not older:
         return ""
     return (
-        f"{named_nodes(older, 'runs', 'run')} a release before 0.5.0, from which no rolling upgrade is possible: stop "
+        f"{named_nodes(older, 'runs', 'run')} a release before 0.6.0, from which no rolling upgrade is possible: stop "
         "all nodes, and then start them with this release"
     )
 

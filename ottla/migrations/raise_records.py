@@ -1,4 +1,4 @@
-"""What changes in the metadata when a cluster is raised to level 7. Pure.
+"""What changes in the metadata when a cluster is raised to the lowest level. Pure.
 
 These records are in the same log entry as the new level, so a crash leaves both or neither.
 """
@@ -36,7 +36,8 @@ def _config(topic: str, key: str, value: str) -> PlainRecord:
 
 def _small_offsets_segments(old: OldMetadata, static: Mapping[str, str]) -> Iterator[PlainRecord]:
     """Below level 7, `__consumer_offsets` was created with segments of 100 MiB. A size that was chosen stays."""
-    has_old_size = old.configs[TOPIC_CONFIG, "__consumer_offsets"].get("segment.bytes") == str(100 << 20)
+    size = old.configs[TOPIC_CONFIG, "__consumer_offsets"].get("segment.bytes")
+    has_old_size = old.level < 7 and size == str(100 << 20)
     if has_old_size and "offsets.topic.segment.bytes" not in {*static, *old.configs[_CLUSTER_CONFIG]}:
         yield _config("__consumer_offsets", "segment.bytes", str(1 << 20))
 

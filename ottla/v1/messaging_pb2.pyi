@@ -241,8 +241,7 @@ class PublishConditionalRequest(_message.Message):
     repeat gets its original offsets even after five minutes, while its records exist and its cursor is not too old.
 
     Once a topic has gained partitions, set `partition` to the one with the key's earlier records: Kafka's hash modulo
-    the original_partitions that Read reports. Below metadata level 7, neither such growth nor a cursor's keys and tail
-    are recorded.
+    the original_partitions that Read reports.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -339,10 +338,10 @@ class ReadRequest(_message.Message):
     turn for about keepalive_ms, or if a partition has no leader for 30 s; until then, the others continue. The right to
     read is checked for each response, and a cursor grants none.
 
-    From metadata level 8 on, a cursor carries the time at which its read began, or was last at the end of all its
-    partitions. If that is longer ago than delete.retention.ms, and compaction has removed a tombstone or a transaction
-    marker after a position, the call ends with OUT_OF_RANGE. The time does not advance while you read only some of the
-    cursor's partitions, and a cursor from a lower level counts as old.
+    A cursor carries the time at which its read began, or was last at the end of all its partitions. If that is longer
+    ago than delete.retention.ms, and compaction has removed a tombstone or a transaction marker after a position, the
+    call ends with OUT_OF_RANGE. The time does not advance while you read only some of the cursor's partitions, and a
+    cursor from below metadata level 8 counts as old.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -935,8 +934,7 @@ Global___ConsumeResponse: _TypeAlias = ConsumeResponse  # noqa: Y015
 @_typing.final
 class PullRequest(_message.Message):
     """Each nack and each missed deadline raises `delivery`. If the group's coordinator crashes, the leased records are
-    delivered again, and that delivery does not count. Below metadata level 8, a planned stop or move does the same to
-    records that are not acknowledged within 5 s, and a late acknowledgement is lost after 30 s without a call.
+    delivered again, and that delivery does not count.
 
     An empty response leaves out the partitions of the group's other members, which for some seconds can include its
     former coordinator. If such a member gets a partition, its leases can be acknowledged for 30 s more.

@@ -141,7 +141,7 @@ class MessagingServiceServicer:
 
     def Pull(self, request, context):
         """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-        Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
+        Leases survive a planned stop or move of the group's coordinator.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

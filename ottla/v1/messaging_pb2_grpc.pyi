@@ -69,7 +69,7 @@ class MessagingServiceStub:
     """
     Pull: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]
     """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-    Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
+    Leases survive a planned stop or move of the group's coordinator.
     """
     Acknowledge: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]
     """Acknowledges, rejects or extends pulled records."""
@@ -115,7 +115,7 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """
     Pull: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]  # type: ignore[assignment]
     """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-    Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
+    Leases survive a planned stop or move of the group's coordinator.
     """
     Acknowledge: _aio.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]  # type: ignore[assignment]
     """Acknowledges, rejects or extends pulled records."""
@@ -200,7 +200,7 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.PullResponse, _abc.Awaitable[_messaging_pb2.PullResponse]]:
         """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-        Leases survive a planned stop or move of the group's coordinator, from metadata level 8 on.
+        Leases survive a planned stop or move of the group's coordinator.
         """
 
     @_abc_1.abstractmethod

@@ -84,11 +84,3 @@ async def test_the_followers_are_told_at_once() -> None:
         await asyncio.sleep(WATERMARK_DELAY_S / 2)
         assert [cluster.replica_on(node_id).start_offset for node_id in cluster.ids] == [7, 7, 7]
         await replicated
-
-
-async def test_below_level_8_the_leader_waits_for_no_follower() -> None:
-    """Older followers do not acknowledge deletions."""
-    async with replicated_topic((1, 2, 3), initial_metadata_level=7) as cluster:
-        leader, follower = await leader_and_follower(cluster)
-        cluster.slow_down(leader, follower, 0.5)
-        assert await delete(cluster, 0.1) == (None, 7)

@@ -129,7 +129,7 @@ async def test_a_new_node_does_not_join_nodes_of_an_older_release() -> None:
         members = cluster.node(1).broker.driver.node.membership
         await cluster.upgrade(3)
         await asyncio.sleep(20)
-        assert "a release before 0.5.0" in cluster.node(3).broker.controller_location.waits_for
+        assert "a release before 0.6.0" in cluster.node(3).broker.controller_location.waits_for
         assert cluster.node(1).broker.driver.node.membership == members
         await cluster.upgrade(1, 2)
         await cluster.until_serving(1, 2, 3)
@@ -145,11 +145,12 @@ def introduction(min_level: int, leader_id: int = -1) -> NodeIntroduction:
         ([1], {}, ""),
         ([1, 2, 3], {}, "start nodes 2 and 3"),
         ([1, 2], {}, "start node 2"),
+        ([1, 2, 3], {2: introduction(8)}, ""),
         ([1, 2, 3], {2: introduction(7)}, ""),
-        ([1, 2, 3], {2: introduction(6)}, ""),
-        ([1, 2, 3], {4: introduction(7)}, "start nodes 2 and 3"),
-        ([1, 2, 3], {4: introduction(7, leader_id=4)}, ""),
-        ([1, 2, 3], {2: introduction(7), 3: introduction(1)}, "node 3 runs a release before 0.5.0"),
+        ([1, 2, 3], {2: introduction(6)}, "node 2 runs a release before 0.6.0"),
+        ([1, 2, 3], {4: introduction(8)}, "start nodes 2 and 3"),
+        ([1, 2, 3], {4: introduction(8, leader_id=4)}, ""),
+        ([1, 2, 3], {2: introduction(8), 3: introduction(1)}, "node 3 runs a release before 0.6.0"),
     ],
 )
 def test_an_old_directory_is_opened_only_when_the_raise_is_possible(voters, answers, obstacle) -> None:

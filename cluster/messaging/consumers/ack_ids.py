@@ -6,11 +6,12 @@ An id is READING.OFFSET.ATTEMPT. For Consume, the reading is NODE-CONSUMER-CLAIM
 
 import re
 from collections.abc import Iterable
+from itertools import filterfalse
 from typing import NamedTuple
 
 from ottla.kraft.metadata.errors import InvalidRequestError
 
-_ACK_ID = re.compile(r"(([0-9]{1,10})-[0-9a-f]{1,12}-[0-9]{1,10})\.([0-9]{1,20})\.([0-9]{1,10})")
+_ACK_ID = re.compile(r"([0-9]{1,10}-[0-9a-f]{1,12}-[0-9]{1,10})\.([0-9]{1,20})\.([0-9]{1,10})")
 
 
 class AckId(NamedTuple):
@@ -49,14 +50,13 @@ def parse_ack_id(text: str) -> AckId:
     """Parse an ack id. Raises InvalidRequestError."""
     if (match := _ACK_ID.fullmatch(text)) is None:
         raise _invalid(text)
-    return AckId(match[1], int(match[3]), int(match[4]))
+    return AckId(match[1], int(match[2]), int(match[3]))
 
 
-def node_of(text: str) -> int:
-    """Return the id of the node that has delivered the record. Raises InvalidRequestError."""
-    if (match := _ACK_ID.fullmatch(text)) is None:
+def check_ack_ids(texts: Iterable[str]) -> None:
+    """Raise InvalidRequestError for the first text that is no ack id."""
+    for text in filterfalse(_ACK_ID.fullmatch, texts):
         raise _invalid(text)
-    return int(match[2])
 
 
 def _invalid(text: str) -> InvalidRequestError:

@@ -34,7 +34,6 @@ class ConsumerRegistry:
         self.is_closing = False
         """Whether this node is stopping and accepts no new clients."""
         self._streams_have_left = False
-        self.moves_leases = dependencies.moves_leases
         self.on_close: Callbacks[()] = Callbacks()
 
     async def run_consumers(self) -> None:
@@ -71,7 +70,7 @@ class ConsumerRegistry:
 
     def open(self, caller: Caller, options: ConsumerOptions) -> HostedConsumer:
         """Start a consumer, which reads until its `leave`. Raises NotServingError."""
-        if self._streams_have_left or not (options.is_pulled and self.moves_leases()):
+        if self._streams_have_left or not options.is_pulled:
             self.check_open()
         if not self._dependencies.lease.in_service:
             raise NotServingError("this node has no lease from its cluster: try another one")

@@ -16,7 +16,6 @@ from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.common.clock import Clock
 from ottla.common.concurrency import wait_for_event
-from ottla.common.formats import LEVEL_8
 from ottla.retries.core.key_scheduler import NEVER_MS
 
 
@@ -34,10 +33,6 @@ class ConsumerDependencies(ReadDependencies):
     limited_log: RateLimitedLogger
     authorizer: Authorizer
     counters: ConsumerCounters
-
-    def moves_leases(self) -> bool:
-        """Return whether leases move with a group's coordinator. Older nodes send acks to the node in the ack id."""
-        return self.metadata_view.image.metadata_level >= LEVEL_8
 
 
 class NodeDueClock:

@@ -52,7 +52,7 @@ class HostedConsumer:
         )
         self.commits = OffsetCommitter(node.groups, caller, options.subscription.group, self._member, self.changed)
         self.limit = InFlightLimit(options.max_records, options.max_bytes)
-        leases = Leases(asyncio.get_running_loop().time, node.moves_leases) if options.is_pulled else None
+        leases = Leases(asyncio.get_running_loop().time) if options.is_pulled else None
         self.records = OutstandingRecords(
             f"{node_id}-{name}",
             self.limit,
@@ -107,7 +107,7 @@ class HostedConsumer:
     @property
     def hands_over_leases(self) -> bool:
         """Return whether its clients keep their records when it leaves, so that it need not wait for them."""
-        return self._options.is_pulled and self._node.moves_leases()
+        return self._options.is_pulled
 
     def nack(self, nack: NegativeAck, max_deliveries: int = 0) -> None:
         """Apply a client's nack; 0 stands for the consumer's own limit. Raises InvalidRequestError."""

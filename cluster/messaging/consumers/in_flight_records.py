@@ -370,7 +370,7 @@ class InFlightRecords:
         if self._leases is None:
             return False
         left_s, lease = self._leases.left_s(delivery.ack_id), self._leases.end(delivery.ack_id)
-        if lease is None or not self._leases.can_move():
+        if lease is None:
             return False
         self.dispatcher.on_hand_over(delivery.record.offset, lease.text(), round(1000 * left_s))
         return True

@@ -63,10 +63,8 @@ def parse_lease(text: str) -> Lease | None:
 class Leases:
     """Finds leases by their ack id, by their pull, and by their deadline."""
 
-    def __init__(self, now_s: Callable[[], float], can_move: Callable[[], bool]) -> None:
+    def __init__(self, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
-        self.can_move = can_move
-        """Returns whether all nodes send acknowledgements to the coordinator, instead of the node in the ack id."""
         self._leases: dict[str, tuple[Lease, float]] = {}
         """Each with its deadline, by ack id."""
         self._by_pull: dict[str, dict[str, None]] = {}

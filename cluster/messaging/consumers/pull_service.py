@@ -2,9 +2,6 @@
 
 When the group's coordinator changes, the leases move with it (`leases.py`). An acknowledgement may therefore come to a
 node that does not read the group yet, or no longer does because it was idle. It then begins to read the group.
-
-Below metadata level 8, acknowledgements go to the node in the ack id. The former coordinator accepts them for a few
-seconds, and then the new one continues after the acknowledged records.
 """
 
 import asyncio
@@ -17,7 +14,7 @@ import msgspec
 
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.messaging.consumers.ack_ids import node_of, tag_of
+from ottla.cluster.messaging.consumers.ack_ids import check_ack_ids, tag_of
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
@@ -50,8 +47,6 @@ LEASED_RECORDS_MAX = 100_000
 LEASED_BYTES_MAX = 256 << 20
 """Limits for the number and size of the records that all clients of a group have leased."""
 REBALANCE_MS = 60_000
-HAND_OVER_S = 5.0
-"""How long a former coordinator still accepts acknowledgements, if its leases cannot move."""
 
 
 class Receive(msgspec.Struct, frozen=True, tag=True):
@@ -114,7 +109,7 @@ class PullReply(msgspec.Struct, frozen=True):
 
 
 PULL: RpcMethod[PullQuery, PullReply] = RpcMethod("Pull", PullQuery, PullReply, TrafficClass.CLIENTS)
-"""Sent to the coordinator of a group, or to the node that has leased records."""
+"""Sent to the coordinator of a group."""
 
 
 class PullService:
@@ -215,38 +210,22 @@ class PullService:
         return await self._nodes.call_target_once(attempt, wait_s + REPLY_MARGIN_S)
 
     async def settle(self, settle: Acknowledge, max_wait_s: float) -> Sequence[str]:
-        """Send acknowledgements to the nodes that have the leases. Returns the ack_ids that came too late.
+        """Send acknowledgements to the coordinator. Returns the ack_ids that came too late.
 
-        Raises InvalidRequestError, and PeerGoneError when a node that is alive did not answer.
+        Raises InvalidRequestError, and PeerGoneError when the coordinator did not answer.
         """
-        parts: dict[int, Acknowledge] = {}
-        for name in ("ack", "nack", "extend"):
-            for entry in getattr(settle, name):
-                node_id = node_of(entry.ack_id if isinstance(entry, NegativeAck) else entry)
-                part = parts.get(node_id)
-                if part is None:
-                    part = parts[node_id] = Acknowledge(settle.caller, settle.group, [], [], [])
-                getattr(part, name).append(entry)
-        calls = [self._settle_at(node_id, part, max_wait_s) for node_id, part in parts.items()]
-        if len(calls) == 1:
-            # The usual case needs no task.
-            return await calls[0]
-        return [ack_id for lost in await asyncio.gather(*calls) for ack_id in lost]
-
-    async def _settle_at(self, node_id: int, part: Acknowledge, max_wait_s: float) -> Sequence[str]:
-        async def attempt(_timeout_s: float) -> Sequence[str]:
-            # A node that has just started knows neither the brokers nor the metadata level, so this raises.
-            broker = self._metadata_view.current_image().brokers.get(node_id)
-            if self._registry.moves_leases():
-                return (await self._nodes.call_target_once(part, ATTEMPT_S + REPLY_MARGIN_S)).lost
-            if broker is None or broker.fenced:
-                return part.ack_ids()
-            return (await self._nodes.call(node_id, part, ATTEMPT_S + REPLY_MARGIN_S)).lost
-
+        if not (ack_ids := settle.ack_ids()):
+            return ()
+        check_ack_ids(ack_ids)
         try:
-            return await retry_with_backoff(attempt, max_wait_s)
+            reply = await retry_with_backoff(
+                lambda _: self._nodes.call_target_once(settle, ATTEMPT_S + REPLY_MARGIN_S), max_wait_s
+            )
         except RetryTimeoutError as error:
-            raise PeerGoneError(f"the node that has the leases of group {part.group} was not reached {error}") from None
+            raise PeerGoneError(
+                f"the node that has the leases of group {settle.group} was not reached {error}"
+            ) from None
+        return reply.lost
 
     async def handle_rpc(self, query: PullQuery) -> PullReply:
         """Answer another node's request for a group that this node coordinates."""
@@ -259,10 +238,8 @@ class PullService:
         return PullReply()
 
     async def _settle_here(self, query: Acknowledge) -> Sequence[str]:
-        # This raises if the node has just started. It would not know the level, and report the ids as lost.
-        self._metadata_view.current_image()
-        group, moves_leases = self._groups.get(query.group), self._registry.moves_leases()
-        if moves_leases and (group is None or not group.can_settle(query.ack_ids())):
+        group = self._groups.get(query.group)
+        if group is None or not group.can_settle(query.ack_ids()):
             group = await self._take_over_leases(query)
         if group is None:
             return query.ack_ids()
@@ -270,7 +247,7 @@ class PullService:
         for nack in query.nack:
             group.nack(nack)
         ended, lost = group.extend(query.extend), await group.acknowledge(query.ack)
-        if lost and moves_leases and group.is_over:
+        if lost and group.is_over:
             # The last commit may have failed. The next reader of the group knows.
             raise NotReadYetError(query.group)
         return [*ended, *lost]
@@ -306,7 +283,7 @@ class PullService:
         group = self._groups.get(request.group)
         if group is not None and not group.has_pulls and not group.is_over and _has_other_options(request, group):
             self._check_rights(request, request.topics or group.topics)
-            group.hand_over(0)
+            group.hand_over()
         await self._until_former_has_closed(request.group, ends_s)
         group = self._group(request)
         group.set_start(latest=request.latest)
@@ -395,7 +372,7 @@ class PullService:
         """Hand over the groups that this node no longer coordinates."""
         for name, group in self._groups.items():
             if not (group.is_over or self._coordinators.has(name)):
-                group.hand_over(HAND_OVER_S)
+                group.hand_over()
 
     def _topics_of(self, request: Receive) -> tuple[str, ...]:
         """Return the topics for which the group has committed offsets."""

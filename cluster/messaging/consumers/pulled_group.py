@@ -275,12 +275,9 @@ class PulledGroup:
                 continue
         self._resolve_acks()
 
-    def hand_over(self, max_wait_s: float) -> None:
-        """Lease nothing more because the group has another coordinator.
-
-        If the leases cannot move there, the consumer leaves when all records are settled, or after `max_wait_s`.
-        """
-        self._consumer.leave(max_wait_s)
+    def hand_over(self) -> None:
+        """Lease nothing more, and leave the leases to the group's next instance, here or at another coordinator."""
+        self._consumer.leave(0)
         self._may_have_records.set()
 
     def close(self) -> None:

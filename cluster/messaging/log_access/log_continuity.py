@@ -24,7 +24,7 @@ class Continuation(msgspec.Struct, frozen=True):
     topic_id: UUID
     last_epoch: int = UNDEFINED_EPOCH
     age_ms: int = 0
-    """How long ago the reader was last at the end; 0 if it accepts the loss of tombstones, or below level 8."""
+    """How long ago the reader was last at the end; 0 if it accepts the loss of tombstones."""
 
 
 class DiscontinuityError(OttlaError):

@@ -96,7 +96,7 @@ class Cursor:
     positions: dict[int, Position]
     coverage: Coverage = FULL_COVERAGE
     synced_ms: int | None = None
-    """When the read began without a cursor, or was last at the end of all partitions. None below metadata level 8."""
+    """When the read began without a cursor, or was last at the end of all partitions. None in older versions."""
 
     def to_text(self) -> str:
         """Return the cursor in characters that are safe in URLs and HTTP headers."""

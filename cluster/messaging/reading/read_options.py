@@ -43,9 +43,9 @@ class ReadOptions(NamedTuple):
         earlier = Coverage(began_with_tail=self.tail is not None) if self.cursor is None else self.cursor.coverage
         return earlier.narrowed_to(self.keys)
 
-    def cursor_age_ms(self, now_ms: int | None) -> int:
+    def cursor_age_ms(self, now_ms: int) -> int:
         """Return the age that leaders check at the start. A cursor without a time may be of any age."""
-        if now_ms is None or self.cursor is None or self.skips_deleted:
+        if self.cursor is None or self.skips_deleted:
             return 0
         return max(now_ms - (self.cursor.synced_ms or 0), 0)
 

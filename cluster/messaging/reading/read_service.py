@@ -21,7 +21,6 @@ from ottla.cluster.messaging.reading.topic_reader import TopicReader
 from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.common.commands import command_line
 from ottla.common.concurrency import run_to_their_ends
-from ottla.common.formats import LEVEL_8
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage
@@ -94,8 +93,7 @@ class ReadService:
             )
         coverage = options.coverage()
         selection, leaders = options.selection(topic), self._node.leaders
-        # The client may continue at a node that cannot read a cursor with a time.
-        began_ms = self._node.clock.wall_ms() if image.metadata_level >= LEVEL_8 else None
+        began_ms = self._node.clock.wall_ms()
         once = StartFinder(leaders.call_once, options, topic.topic_id, image.offset, options.cursor_age_ms(began_ms))
         retrying = once._replace(ask_leader=partial(leaders.call, timeout_s=START_TIMEOUT_S))
         partitions = sorted(selection or topic.partitions)

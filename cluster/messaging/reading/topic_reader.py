@@ -62,10 +62,10 @@ class TopicReader:
         *,
         coverage: Coverage,
         reads_whole_topic: bool,
-        began_ms: int | None,
+        began_ms: int,
     ) -> None:
         """`starts` has the partitions to read. The reader has caught up at their end offsets, which were found after
-        `began_ms`. Without that time, cursors have none, and nothing is checked against it.
+        `began_ms`.
         """
         self._node = dependencies
         self._waits = waits
@@ -77,16 +77,15 @@ class TopicReader:
         earlier = options.cursor or Cursor(topic.topic_id, reads_whole_topic, {})
         positions = earlier.positions | {index: start.position for index, start in starts.items()}
         self._cursor = Cursor(topic.topic_id, earlier.is_whole_topic, positions, coverage)
-        self._has_time = began_ms is not None
-        start_ms = (began_ms if options.cursor is None else earlier.synced_ms) or 0
+        start_ms = began_ms if options.cursor is None else earlier.synced_ms or 0
         self._times = SyncTimes(
             starts, start_ms, is_new=options.cursor is None, has_others=len(positions) > len(starts)
         )
         for index, (position, end, _) in starts.items():
             if position.offset < end:
-                self._times.note_end(index, end, began_ms or 0)
+                self._times.note_end(index, end, began_ms)
             else:
-                self._times.note_at_end(index, began_ms or 0)
+                self._times.note_at_end(index, began_ms)
                 self._times.note_position(index, position.offset)
         self.has_moved = False
         """Whether the cursor has changed. The caller resets this when it sends the cursor."""
@@ -126,9 +125,8 @@ class TopicReader:
 
     def cursor_text(self) -> str:
         """Return the cursor for a response."""
-        if self._has_time:
-            self._note_waiting(self._waiting)
-            self._cursor.synced_ms = self._times.oldest_ms()
+        self._note_waiting(self._waiting)
+        self._cursor.synced_ms = self._times.oldest_ms()
         return self._cursor.to_text()
 
     def open_transactions(self) -> dict[int, int]:
@@ -277,8 +275,7 @@ class TopicReader:
         self.batches = None
 
     def _age_ms(self, partition: int) -> int:
-        is_checked = self._has_time and not self._options.skips_deleted
-        return self._times.age_ms(partition, self._node.clock.wall_ms()) if is_checked else 0
+        return 0 if self._options.skips_deleted else self._times.age_ms(partition, self._node.clock.wall_ms())
 
     def _query(self, partition: int, max_bytes: int, wait_ms: int, age_ms: int) -> ReadBatches:
         offset, last_epoch = self._cursor.positions[partition]

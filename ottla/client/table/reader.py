@@ -5,17 +5,12 @@ that the values are current, as of the start of that call. So a refresh begins a
 
 If the cursor is out of range, the reader fills a new state from the beginning of the topic. A state must never be
 visible before it has caught up.
-
-Below metadata level 8, nodes do not notice that compaction may have removed a tombstone that was not read. The reader
-then keeps the time itself, and begins a new call after half of `delete.retention.ms` to renew it.
 """
 
 import asyncio
 import logging
-import math
 import random
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 from weakref import WeakSet
 
@@ -37,9 +32,8 @@ from ottla.client.errors import (
     raise_error,
 )
 from ottla.client.table.holds import Holds
-from ottla.client.table.state import MIN_DELETE_RETENTION_MS, Retention, TableState
+from ottla.client.table.state import Retention, TableState
 from ottla.client.table.watcher import Watcher
-from ottla.common.clock import wall_ms
 from ottla.common.commands import command_line
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
@@ -70,7 +64,7 @@ class TableReader:
         self._topic = topic
         self._rng = rng
         self._allow_expiry = allow_expiry
-        self.state = TableState(wall_ms())
+        self.state = TableState()
         """The visible state."""
         self._filling = self.state
         """The state that receives the records. During a rebuild, it is not the visible one."""
@@ -150,20 +144,13 @@ class TableReader:
         topic = self._view.topics.get(self._topic)
         return topic is not None and topic.has_retention
 
-    @property
-    def _sync_limit_ms(self) -> float:
-        """How long the state may go without catching up, as far as the reader must check that itself."""
-        if self._filling.node_checks_tombstones:
-            return math.inf
-        return max(self._retention.delete_retention_ms, MIN_DELETE_RETENTION_MS)
-
     def _notify(self) -> None:
         self._changed.set()
         self._changed.clear()
 
     def _rebuild(self, reason: str) -> None:
         log.warning("the table %s is read again from the beginning: %s", self._topic, reason)
-        self._filling = TableState(wall_ms())
+        self._filling = TableState()
         self.problem = ClientError(f"it is being read again from the beginning: {reason}")
 
     def _explain(self, error: ClientError) -> ClientError:
@@ -210,17 +197,11 @@ class TableReader:
 
     async def _wait_for_next_call(self) -> None:
         # A call is never ended before it has caught up. Otherwise frequent refreshes would keep each other waiting.
-        await self.wait_until(lambda: self._caught_up_call == self._calls)
-        due_ms = self.state.synced_ms + self._sync_limit_ms / 2
-        with suppress(TimeoutError):
-            async with asyncio.timeout(None if due_ms == math.inf else (due_ms - wall_ms()) / 1000):
-                await self.wait_until(lambda: self._is_refresh_wanted)
+        await self.wait_until(lambda: self._caught_up_call == self._calls and self._is_refresh_wanted)
 
     async def _read(self) -> None:
         """Apply the responses of one call. Returns if a new call should begin at once. Raises ClientError."""
-        address, began_ms, has_responded = self._view.choose_address(self._rng), wall_ms(), False
-        if not self._filling.cursor:
-            self._filling.synced_ms = began_ms
+        address, has_responded = self._view.choose_address(self._rng), False
         request = pb.ReadRequest(
             topic=self._topic,
             cursor=self._filling.cursor,
@@ -237,10 +218,7 @@ class TableReader:
                     # Only now is it certain that the topic exists. Its settings may have changed during an outage.
                     await self._describe_retention()
                 has_responded, self._backoff_s = True, 0.0
-                if wall_ms() - self._filling.synced_ms > (limit_ms := self._sync_limit_ms):
-                    self._rebuild(f"it has not caught up within the topic's delete.retention.ms={limit_ms}")
-                    return
-                self._apply(response, began_ms)
+                self._apply(response)
         except (grpc.aio.AioRpcError, NoBrokerError) as cause:
             self._view.note_failure(address)
             error = cause if isinstance(cause, NoBrokerError) else error_of_call(address, cause)
@@ -270,13 +248,12 @@ class TableReader:
             self._silence_s = SILENCE_S
         return response
 
-    def _apply(self, response: pb.ReadResponse, began_ms: int) -> None:
+    def _apply(self, response: pb.ReadResponse) -> None:
         self._filling.apply(self._topic, response, list(self.watchers) if self._filling is self.state else ())
         # A new call reports a transaction only when it has reached it.
         if response.HasField("held_back") or response.caught_up or self._caught_up_call == self._calls:
             self.holds.note(response.held_back.offsets, asyncio.get_running_loop().time())
         if response.caught_up:
-            self._filling.synced_ms = began_ms
             if self._filling is not self.state:
                 self._filling.note_differences(self.state, list(self.watchers))
             self.state, self.problem, self._caught_up_call = self._filling, None, self._calls

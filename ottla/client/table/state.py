@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Self
 
-from ottla.client.errors import MisplacedKeyError, UnreadableRecordsError
+from ottla.client.errors import ClientError, MisplacedKeyError, UnreadableRecordsError
 from ottla.client.table.watcher import Watcher
 from ottla.common.commands import command_line
 from ottla.records.key_partition import partition_for_key
@@ -38,8 +38,6 @@ class Update:
 class TableState:
     """What a table has read since it last started at the beginning of its topic. A rebuild uses a new instance."""
 
-    synced_ms: int
-    """The wall-clock time before which no tombstone is missing. That clock also runs while the machine sleeps."""
     values: dict[bytes, bytes] = field(default_factory=dict)
     """For a key in `split`, any of its values."""
     partitions: dict[bytes, int] = field(default_factory=dict)
@@ -47,7 +45,7 @@ class TableState:
     split: dict[bytes, dict[int, bytes]] = field(default_factory=dict)
     """The keys with values in several partitions. Other threads read the inner mappings, so they never change."""
     original_partitions: int = 0
-    """0 until a node has reported it, which one of release 0.5.0 never does."""
+    """0 until a node has reported it."""
     cursor: str = ""
     last_offsets: dict[int, int] = field(default_factory=dict)
     """The offset of the last record that was applied, by partition."""
@@ -55,7 +53,15 @@ class TableState:
     """By key. `apply` tells them about their key's records."""
 
     def apply(self, topic: str, response: pb.ReadResponse, watchers: Sequence[Watcher] = ()) -> None:
-        """Apply a response of Read. Raises UnreadableRecordsError for a batch whose keys are unknown."""
+        """Apply a response of Read. Raises UnreadableRecordsError for a batch whose keys are unknown, and
+        ClientError if the node would not notice that the table has missed a tombstone.
+        """
+        # The first byte of a cursor is its version.
+        if response.cursor and base64.urlsafe_b64decode(response.cursor[:4])[0] < TIMED_CURSOR_VERSION:
+            raise ClientError(
+                f"a table of {topic} could miss that a key was deleted, because the cluster is below metadata level 8: "
+                "upgrade its nodes, and run `ottla cluster raise-level 8`"
+            )
         for received in response.records:
             record = received.record
             self.last_offsets[received.partition] = record.offset
@@ -106,11 +112,6 @@ class TableState:
         if values := self.split.get(key):
             return sorted(values)
         return [] if (partition := self.partitions.get(key)) is None else [partition]
-
-    @property
-    def node_checks_tombstones(self) -> bool:
-        """Whether the cursor carries the time that `synced_ms` keeps otherwise. Its first byte is its version."""
-        return base64.urlsafe_b64decode(self.cursor[:4]) >= bytes([TIMED_CURSOR_VERSION])
 
 
 def misplaced_key(topic: str, key: bytes, found: list[int], partition_count: int) -> MisplacedKeyError:

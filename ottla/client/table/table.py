@@ -258,7 +258,7 @@ class Table(Mapping[bytes, bytes]):
             raise misplaced_key(self._topic, key, sorted(values), self._partition_count(state))
 
     def _partition_count(self, state: TableState) -> int:
-        """Return the number by which keys find their homes. A node of 0.5.0 refuses updates once it has changed."""
+        """Return the number by which keys find their homes."""
         topic = self._view.topics.get(self._topic)
         return state.original_partitions or (1 if topic is None else len(topic.leaders))
 

@@ -119,7 +119,7 @@ def _transact(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "level"), [("0.5.0", 6), *((release, MIN_METADATA_LEVEL) for release in ROLLING_RELEASES)], indirect=["old"]
+    ("old", "level"), [("0.6.0", 7), *((release, MIN_METADATA_LEVEL) for release in ROLLING_RELEASES)], indirect=["old"]
 )
 def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nodes: MixedNodes, level: int) -> None:
     cluster, programs, sent = nodes.cluster, {"old-sdk": old, "new-sdk": CURRENT}, dict[str, int]()
@@ -161,8 +161,11 @@ def _files(folder: Path) -> dict[Path, bytes | None]:
     return {path: path.read_bytes() if path.is_file() else None for path in folder.rglob("*")}
 
 
-async def test_an_older_cluster_is_raised_only_after_its_nodes_have_stopped(nodes: MixedNodes, tmp_path: Path) -> None:
-    cluster, older = nodes.cluster, install_release("0.4.0", tmp_path)
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
+async def test_an_older_cluster_is_raised_only_after_its_nodes_have_stopped(
+    nodes: MixedNodes, tmp_path: Path, release: str
+) -> None:
+    cluster, older = nodes.cluster, install_release(release, tmp_path)
     first = cluster.node(1)
     for node_id in (1, 2, 3):
         nodes.start(node_id, older)
@@ -174,7 +177,7 @@ async def test_an_older_cluster_is_raised_only_after_its_nodes_have_stopped(node
     nodes.end(1)
     files = _files(first.folder / "node1")
     nodes.start(1, CURRENT)
-    await until(lambda: "nodes 2 and 3 run a release before 0.5.0" in first.log.read_text("utf-8"), "the reason")
+    await until(lambda: "nodes 2 and 3 run a release before 0.6.0" in first.log.read_text("utf-8"), "the reason")
     nodes.end(1)
     assert _files(first.folder / "node1") == files
     nodes.start(1, older)
@@ -195,7 +198,7 @@ async def test_an_older_cluster_is_raised_only_after_its_nodes_have_stopped(node
     finally:
         nodes.processes[3].send_signal(signal.SIGCONT)
     assert await asyncio.to_thread(nodes.processes[3].wait, LIMIT_S) == 1
-    assert "the cluster is at 7" in cluster.node(3).log.read_text("utf-8")
+    assert "the cluster is at 8" in cluster.node(3).log.read_text("utf-8")
     nodes.start(3, CURRENT)
     await asyncio.to_thread(nodes.wait_until_healthy)
     read = await asyncio.to_thread(command, cluster, "consume orders --offset earliest --exit")

@@ -1,14 +1,16 @@
 """A cluster chooses Ottla's or Kafka's defaults once, and only a setting changes the choice."""
 
 import random
+from unittest.mock import patch
 
 import pytest
 
+from ottla.kraft.metadata import cluster_state
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.effective_config import ConfigSource, config_layers
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.group_config import describe_group, share_settings
-from ottla.kraft.metadata.records import CLUSTER
+from ottla.kraft.metadata.records import CLUSTER, LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 from ottla.kraft.metadata.replies import ConfigsAltered, MetadataLevelUpdated
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, RestoreMetadata, UpdateMetadataLevel
 from ottla.kraft.metadata.restore import restore_metadata
@@ -29,18 +31,23 @@ def alter(lab, **change):
         raise result.refusal.to_error()
 
 
+def from_before_the_choice():
+    """Return a cluster as an older release has created it."""
+    with patch.object(cluster_state, "CLUSTER_ONLY_KEYS", ()):
+        return Lab(1, level=7)
+
+
 @pytest.mark.parametrize(
-    ("options", "expected"), [({}, KEEPS), ({"static": KAFKA}, DELETES), ({"level": 7}, DELETES)], ids=str
+    ("options", "expected"), [({}, KEEPS), ({"static": KAFKA}, DELETES), ({"level": 7}, KEEPS)], ids=str
 )
-def test_a_new_cluster_keeps_everything_unless_it_is_like_kafka_or_an_older_release(options, expected):
+def test_a_new_cluster_keeps_everything_unless_it_is_like_kafka(options, expected):
     assert retentions(Lab(1, **options).image) == expected
 
 
-def test_an_upgrade_changes_nothing_until_the_setting_does():
-    lab = Lab(1, level=7)
-    with pytest.raises(InvalidConfigError, match="raise-level 8"):
-        alter(lab, set={"cluster.defaults": "ottla"})
-    lab.call(UpdateMetadataLevel(level=8), MetadataLevelUpdated)
+@pytest.mark.parametrize("level", [MIN_METADATA_LEVEL, LATEST_METADATA_LEVEL])
+def test_an_upgrade_changes_nothing_until_the_setting_does(level):
+    lab = from_before_the_choice()
+    lab.call(UpdateMetadataLevel(level=level), MetadataLevelUpdated)
     assert retentions(lab.image) == DELETES
     alter(lab, set={"cluster.defaults": "ottla"})
     assert retentions(lab.image) == KEEPS
@@ -87,18 +94,13 @@ def restored(source, target, topic=""):
 
 
 @pytest.mark.parametrize(
-    ("source", "target", "expected"), [({}, {"static": KAFKA}, KEEPS), ({"level": 7}, {}, DELETES)], ids=str
+    ("source", "target", "expected"), [(Lab, {"static": KAFKA}, KEEPS), (from_before_the_choice, {}, DELETES)]
 )
 def test_a_restored_cluster_has_the_defaults_of_its_source(source, target, expected):
-    image = restored(Lab(1, **source), Lab(1, **target))
+    image = restored(source(), Lab(1, **target))
     assert retentions(image) == retentions(image, "orders") == expected
 
 
 def test_a_restored_topic_keeps_its_records_in_a_cluster_with_kafkas_defaults():
     image = restored(Lab(1), Lab(1, static=KAFKA), "orders")
     assert (retentions(image), retentions(image, "orders")[0]) == (DELETES, "-1")
-
-
-def test_a_cluster_that_would_delete_the_restored_offsets_refuses_the_restore():
-    with pytest.raises(InvalidConfigError, match="raise-level 8"):
-        restored(Lab(1), Lab(1, level=7))

@@ -98,10 +98,10 @@ def offsets_segment_bytes_after_raise(lab: Lab, level: int) -> int:
 
 
 def test_an_old_offsets_topic_gets_small_segments_once() -> None:
-    lab, large = Lab(level=MIN_METADATA_LEVEL - 1), {"segment.bytes": str(100 << 20)}
+    lab, large = Lab(level=6), {"segment.bytes": str(100 << 20)}
     for topic in (OFFSETS_TOPIC, DELAYS_TOPIC):
         lab.create(topic, (1, 2, 3), configs=large)
-    assert offsets_segment_bytes_after_raise(lab, MIN_METADATA_LEVEL - 1) == 100 << 20
+    assert offsets_segment_bytes_after_raise(lab, 6) == 100 << 20
     assert offsets_segment_bytes_after_raise(lab, MIN_METADATA_LEVEL) == 1 << 20
     assert lab.image.config(topic_resource(DELAYS_TOPIC)) == large
     lab.configure(topic_resource(OFFSETS_TOPIC), large)
@@ -109,10 +109,11 @@ def test_an_old_offsets_topic_gets_small_segments_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("size", "static"), [(99 << 20, {}), (100 << 20, {"offsets.topic.segment.bytes": "104857600"})]
+    ("level", "size", "static"),
+    [(6, 99 << 20, {}), (6, 100 << 20, {"offsets.topic.segment.bytes": "104857600"}), (7, 100 << 20, {})],
 )
-def test_the_offsets_topic_keeps_a_segment_size_that_was_chosen(size: int, static: dict[str, str]) -> None:
-    lab = Lab(static=static, level=MIN_METADATA_LEVEL - 1)
+def test_the_offsets_topic_keeps_a_segment_size_that_was_chosen(level: int, size: int, static: dict[str, str]) -> None:
+    lab = Lab(static=static, level=level)
     lab.create(OFFSETS_TOPIC, (1, 2, 3), configs={"segment.bytes": str(size)})
     assert offsets_segment_bytes_after_raise(lab, LATEST_METADATA_LEVEL) == size
 

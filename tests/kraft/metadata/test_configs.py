@@ -169,9 +169,9 @@ def test_a_smaller_min_isr_clears_the_elr_of_a_partition_without_a_leader_after_
     assert (lab.partition("t").isr, lab.partition("t").elr) == ((3,), ())
 
 
-@pytest.mark.parametrize(("level", "name", "is_refused"), [(7, "a.B", True), (8, "a.B", False), (8, "a b", True)])
-def test_a_protobuf_message_needs_a_level_that_only_new_nodes_have(level, name, is_refused) -> None:
-    lab, configs = Lab(3, level=level), {"console.protobuf.message": name}
+@pytest.mark.parametrize(("name", "is_refused"), [("a.B", False), ("a b", True)])
+def test_a_protobuf_message_needs_a_valid_name(name, is_refused) -> None:
+    lab, configs = Lab(3), {"console.protobuf.message": name}
     lab.create("t", (1, 2, 3))
     (created,) = lab.call(CreateTopics(topics=(NewTopic(name="new", configs=configs),)), replies.TopicsCreated).topics
     assert (created.refusal is not None) == (lab.configure(TOPIC, configs).refusal is not None) == is_refused

@@ -151,7 +151,7 @@ def test_a_field_that_is_missing_in_an_earlier_release_gets_its_default() -> Non
 
 def test_the_error_for_an_unknown_record_type_names_the_metadata_level() -> None:
     data = raw(10, {"kind": "topic", "name": "orders", "topic_id": str(TOPIC)}, {"kind": "acl"})
-    with pytest.raises(UnreadableMetadataError, match=r"record 1 .*level 10.*acl.*levels 7 to 9"):
+    with pytest.raises(UnreadableMetadataError, match=r"record 1 .*level 10.*acl.*levels 8 to 9"):
         r.decode(data)
 
 

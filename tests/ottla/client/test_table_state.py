@@ -12,7 +12,7 @@ KEYS = (b"a", b"b")
 
 @given(st.lists(st.tuples(st.sampled_from(KEYS), st.integers(0, 2), st.none() | st.binary(max_size=1))))
 def test_a_record_changes_only_the_value_in_its_own_partition(records: list[tuple[bytes, int, bytes | None]]) -> None:
-    state, latest = TableState(0), {}
+    state, latest = TableState(), {}
     for key, partition, value in records:
         received = pb.PartitionRecord(partition=partition, record=Record(key=key, value=value))
         state.apply("seats", pb.ReadResponse(records=[received]))

@@ -8,7 +8,6 @@ import pytest
 
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
 from ottla.cluster.node.broker import Broker
-from ottla.common.formats import LEVEL_8
 from ottla.errors import OttlaError
 from ottla.simulator.cluster import until
 from ottla.wire.messages.offset_commit import (
@@ -21,7 +20,7 @@ from tests.simulation.messages.queues import GROUP, Queue, deliveries, job_queue
 from tests.simulation.messages.test_pulls_during_stops import move_coordinator
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
-from tests.support.small_cluster import SETTLE_S, small_cluster
+from tests.support.small_cluster import SETTLE_S
 
 pytestmark = pytest.mark.virtual_time
 
@@ -232,16 +231,6 @@ async def test_a_stream_leaves_the_jobs_of_a_former_coordinator_alone_until_thei
             while not (records := (await line.hear()).records):
                 pass
         assert (deliveries(records), now_s() - began_s) == ({"job": 2}, pytest.approx(20, abs=0.5))
-
-
-async def test_a_lease_ends_with_its_coordinator_while_older_nodes_may_run() -> None:
-    queue = Queue(await small_cluster(1, LEVEL_8 - 1))
-    await queue.publish("job")
-    (first,) = await queue.pull(ack_deadline_ms=LONG_MS)
-    await change_coordinator(queue, "stop")
-    assert await queue.settle(ack=[first.ack_id]) == [first.ack_id]
-    assert await queue.work() == ["job"]
-    await queue.cluster.stop()
 
 
 @pytest.mark.parametrize("seed", seeds(4))

@@ -2,13 +2,13 @@
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
 
 from ottla.cluster.listeners.grpc.handlers.messaging.read import _ReadSession
 from ottla.cluster.messaging.reading.cursor import parse_cursor
-from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.known_roles import ANY_NODE, FOLLOWER, LEADER, OTHER, Cluster, running
@@ -102,15 +102,15 @@ async def test_a_call_for_some_partitions_does_not_renew_the_time_of_the_others(
         assert (await Reader(cluster, OTHER, cursor=cursor).end()).startswith(REFUSAL)
 
 
-async def test_cursors_have_a_time_only_from_level_8_on_and_earlier_ones_count_as_old() -> None:
-    async with running(configs=CONFIGS, initial_metadata_level=7) as cluster:
+async def test_a_cursor_without_a_time_counts_as_old() -> None:
+    def without_time(cursor: str) -> str:
+        return replace(parse_cursor(cursor), synced_ms=None).to_text()
+
+    async with running(configs=CONFIGS) as cluster:
         await cluster.publish("may log in", key_text="eve")
-        before = (await snapshot(cluster, OTHER)).cursor
+        before = without_time((await snapshot(cluster, OTHER)).cursor)
         await delete_and_purge(cluster, "eve")
-        after = (await snapshot(cluster, OTHER, cursor=before)).cursor
-        assert parse_cursor(after).synced_ms is None
-        await cluster.admin.update_metadata_level(8)
-        await until(lambda: all(broker.admin.image.metadata_level == 8 for broker in cluster.brokers()), 5, "level 8")
+        after = without_time((await snapshot(cluster, OTHER)).cursor)
         assert (await Reader(cluster, OTHER, cursor=before).end()).startswith(REFUSAL)
         renewed = parse_cursor((await snapshot(cluster, OTHER, cursor=after)).cursor)
         assert renewed.synced_ms == pytest.approx(cluster.wall_ms(), abs=1000)

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
@@ -12,6 +13,7 @@ import ottla
 from ottla.client.table.conditional_write import ConditionalWrite
 from ottla.client.table.reader import TableReader
 from ottla.client.table.state import TableState
+from ottla.cluster.messaging.reading.cursor import Cursor
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import Operation, ResourceKind
@@ -61,13 +63,8 @@ def table_of(cluster: Cluster, **options: Any) -> ottla.Table:
 
 
 @asynccontextmanager
-async def opened(
-    settings: dict[str, str] | None = None, level: int = 8, **options: Any
-) -> AsyncIterator[tuple[Cluster, ottla.Table]]:
-    async with (
-        running(configs=COMPACTED | (settings or {}), initial_metadata_level=level) as cluster,
-        table_of(cluster, **options) as table,
-    ):
+async def opened(settings: dict[str, str] | None = None, **options: Any) -> AsyncIterator[tuple[Cluster, ottla.Table]]:
+    async with running(configs=COMPACTED | (settings or {})) as cluster, table_of(cluster, **options) as table:
         yield cluster, table
 
 
@@ -201,11 +198,13 @@ async def test_an_attempt_that_compaction_has_removed_has_an_unknown_outcome(mon
 
 
 async def test_an_attempt_in_doubt_has_an_unknown_outcome_after_a_rebuild() -> None:
-    async with opened({"delete.retention.ms": "5000"}, level=7) as (_, table):
+    async with opened({"delete.retention.ms": "5000"}, timeout_s=1000) as (cluster, table):
 
         async def fall_behind(_: Send) -> None:
             with disconnected():
-                await asyncio.sleep(6)
+                await write(cluster, None, b"other")
+                while not replica(cluster).log.state.purged_offset:
+                    await compact(cluster)
 
         with attempts(fail(LOST, after=fall_behind), fail(TOO_OLD)), pytest.raises(ottla.UnknownOutcomeError):
             await table.update(KEY, Increment())
@@ -250,9 +249,8 @@ async def test_a_table_leaves_a_node_that_hangs(node: int) -> None:
         cluster.resume(node)
 
 
-@pytest.mark.parametrize("level", [7, 8])
-async def test_a_table_that_may_have_missed_a_tombstone_is_rebuilt_unseen(level: int) -> None:
-    async with opened({"delete.retention.ms": "5000"}, level) as (cluster, table):
+async def test_a_table_that_may_have_missed_a_tombstone_is_rebuilt_unseen() -> None:
+    async with opened({"delete.retention.ms": "5000"}) as (cluster, table):
         await table.update(KEY, Increment())
         await write(cluster, "kept", b"other")
         await table.refresh()
@@ -272,7 +270,7 @@ async def test_a_table_that_may_have_missed_a_tombstone_is_rebuilt_unseen(level:
         assert set(seen) == {b"kept"}
 
 
-async def test_at_level_8_a_table_keeps_no_clock_and_is_rebuilt_only_if_something_was_removed() -> None:
+async def test_a_table_keeps_no_clock_and_is_rebuilt_only_if_something_was_removed() -> None:
     async with opened({"delete.retention.ms": "1000"}) as (_, table):
         state, calls = table._reader.state, table._reader._calls
         await asyncio.sleep(5)
@@ -283,9 +281,8 @@ async def test_at_level_8_a_table_keeps_no_clock_and_is_rebuilt_only_if_somethin
         assert table._reader.state is state
 
 
-@pytest.mark.parametrize("level", [7, 8])
-async def test_a_healthy_table_is_never_rebuilt_or_stale(level: int, caplog: pytest.LogCaptureFixture) -> None:
-    async with opened({"delete.retention.ms": "1000"}, level) as (_, table):
+async def test_a_healthy_table_is_never_rebuilt_or_stale(caplog: pytest.LogCaptureFixture) -> None:
+    async with opened({"delete.retention.ms": "1000"}) as (_, table):
         state = table._reader.state
         for _ in range(10):
             await table.update(KEY, Increment())
@@ -295,6 +292,14 @@ async def test_a_healthy_table_is_never_rebuilt_or_stale(level: int, caplog: pyt
             assert not table.is_stale
         assert table._reader.state is state
         assert "the table" not in caplog.text
+
+
+async def test_a_table_refuses_nodes_that_would_let_it_miss_a_tombstone() -> None:
+    to_text = Cursor.to_text
+    with patch.object(Cursor, "to_text", lambda cursor: to_text(replace(cursor, synced_ms=None))):
+        async with running(configs=COMPACTED) as cluster:
+            with pytest.raises(ottla.ClientError, match="raise-level 8"):
+                await table_of(cluster).start()
 
 
 async def test_a_table_whose_unread_records_were_deleted_is_rebuilt() -> None:

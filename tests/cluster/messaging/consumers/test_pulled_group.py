@@ -43,7 +43,7 @@ class Leaver:
 def mock_consumer() -> Mock:
     consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
     consumer.partitions.lost.error.return_value = None
-    consumer.records.leases = Leases(asyncio.get_running_loop().time, lambda: True)
+    consumer.records.leases = Leases(asyncio.get_running_loop().time)
     consumer.records.end_finished = list
     return consumer
 
