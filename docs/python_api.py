@@ -38,6 +38,7 @@ SECTIONS = {
     "Errors": "OttlaError ClientError ClientConfigError NoBrokerError TlsError AuthenticationError BrokerError "
     "RecordTooLargeError ClaimCheckError DeliveryTimeoutError TransactionAbortedError ProducerFencedError "
     "UnknownCommitError UnknownOutcomeError UndeliveredError UnreadableRecordsError MisplacedKeyError BufferFullError "
+    "KeysWouldMoveError "
     "ClosedError ForkedError NoOffsetError AppError ReplyError NoReplyError ErrorCode",
 }
 """The classes of each section, by their names below `ottla`."""

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from ottla.client.errors import ClosedError as ClosedError
     from ottla.client.errors import DeliveryTimeoutError as DeliveryTimeoutError
     from ottla.client.errors import ForkedError as ForkedError
+    from ottla.client.errors import KeysWouldMoveError as KeysWouldMoveError
     from ottla.client.errors import MisplacedKeyError as MisplacedKeyError
     from ottla.client.errors import NoBrokerError as NoBrokerError
     from ottla.client.errors import NoOffsetError as NoOffsetError
@@ -102,6 +103,7 @@ _HOMES = {
     "Exponential": "ottla.retries.core.policy",
     "ForkedError": "ottla.client.errors",
     "Message": "ottla.app.handlers.message",
+    "KeysWouldMoveError": "ottla.client.errors",
     "MisplacedKeyError": "ottla.client.errors",
     "NoBrokerError": "ottla.client.errors",
     "NoOffsetError": "ottla.client.errors",

@@ -159,7 +159,7 @@ class SdkCluster:
             name,
         )
         try:
-            await self._admin.create_partitions(name, partitions)
+            await self._admin.create_partitions(name, partitions, move_keys=True)
         except BrokerError:
             # Another worker was faster.
             if len((await self._admin.topics([name]))[0].partitions) < partitions:

@@ -6,10 +6,12 @@ from typing import Annotated, Any
 
 import typer
 
-from ottla.cli import params, reports, runner
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.client.admin import Admin
 from ottla.client.errors import NoBrokerError
+from ottla.client.maintenance.deleting_settings import deleting_changes
+from ottla.common.wording import listed
 from ottla.v1 import admin_pb2
 
 Set = Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Set a value. Can be repeated.")]
@@ -21,6 +23,7 @@ Unset = Annotated[
         help="Remove a value, so that the setting falls back to its next source. Can be repeated.",
     ),
 ]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask in a terminal before records are deleted.")]
 
 
 def broker_configs(
@@ -32,6 +35,7 @@ def broker_configs(
     ] = None,
     set_: Set = None,
     unset: Unset = None,
+    yes: Yes = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
@@ -44,7 +48,7 @@ def broker_configs(
     """
     resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER, name="" if broker is None else str(broker))
     whose = "all brokers" if broker is None else f"broker {broker}"
-    show_or_change(resource, {"broker": broker}, whose, set_ or (), unset or (), bootstrap, json=json)
+    show_or_change(resource, {"broker": broker}, whose, set_ or (), unset or (), bootstrap, json=json, yes=yes)
 
 
 def show_or_change(
@@ -56,6 +60,7 @@ def show_or_change(
     bootstrap: str,
     *,
     json: bool,
+    yes: bool = False,
 ) -> None:
     """Print all settings of a resource, or change some. facts, whose: the resource, for JSON and for text output."""
     changes = params.parse_assignments("--set", set_)
@@ -63,6 +68,8 @@ def show_or_change(
     if not changes and not unset:
         _print(runner.ask_admin(bootstrap, lambda admin: _entries(admin, resource)), json=json)
         return
+    if exits.may_ask(yes=yes):
+        confirm_deletions(bootstrap, resource, whose, changes, unset)
     runner.ask_admin(bootstrap, lambda admin: admin.alter_configs(resource, set_=changes, unset=unset))
     reports.report(
         json,
@@ -70,6 +77,15 @@ def show_or_change(
         *(f"set {key}={value} for {whose}" for key, value in changes.items()),
         *(f"unset {key} for {whose}" for key in unset),
     )
+
+
+def confirm_deletions(
+    bootstrap: str, resource: admin_pb2.ConfigResource, whose: str, set_: Mapping[str, str], unset: Sequence[str]
+) -> None:
+    """If the changes can delete something, end the command unless the user agrees."""
+    if deleting := runner.ask_admin(bootstrap, lambda admin: deleting_changes(admin, resource, set_, unset)):
+        echo(f"Changing {listed(deleting)} can delete data for good, whether or not it has been read.", err=True)
+        exits.confirm(f"Change the settings of {whose}?", "nothing was changed")
 
 
 async def _entries(admin: Admin, resource: admin_pb2.ConfigResource) -> list[admin_pb2.ConfigEntry]:

@@ -13,7 +13,7 @@ from typing import NoReturn
 import grpc.aio
 import typer
 
-from ottla.cli.terminal import echo
+from ottla.cli.terminal import echo, escape_controls
 from ottla.client.errors import plain_reason
 from ottla.errors import OttlaError, first_error
 
@@ -83,5 +83,15 @@ def fail_unless_confirmed(subject: str = "this") -> None:
     """Ask whether to continue. End the command unless the user agrees, also if there is no terminal to ask in."""
     if not sys.stdin.isatty():
         fail(f"{subject} needs confirmation, and standard input is not a terminal; use --yes")
-    if not typer.confirm("Continue?", err=True):
-        fail("nothing was changed")
+    confirm("Continue?", "nothing was changed")
+
+
+def may_ask(*, yes: bool) -> bool:
+    """Return whether to ask before records are deleted. A script has no terminal, and is not asked."""
+    return not yes and sys.stdin.isatty()
+
+
+def confirm(question: str, otherwise: str) -> None:
+    """Ask a question, and end the command unless the user agrees."""
+    if not typer.confirm(escape_controls(question), err=True):
+        fail(otherwise)

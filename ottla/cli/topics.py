@@ -1,26 +1,24 @@
 """`ottla topics`: creates, shows, changes and deletes topics."""
 
-import sys
 from typing import Annotated, Any
 
 import typer
 
 from ottla.cli import exits, min_insync_replicas, params, reports, runner
 from ottla.cli.completion import Topic, topic_names
-from ottla.cli.configs import Set, Unset, show_or_change
+from ottla.cli.configs import Set, Unset, Yes, confirm_deletions, show_or_change
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, partition_storage, table, topic_sizes
 from ottla.client.admin import Admin
-from ottla.client.errors import DENIALS, BrokerError, suppress_codes
+from ottla.client.errors import BrokerError
 from ottla.common.disk_space import retention_command
-from ottla.common.wording import counted, human_size
+from ottla.common.wording import counted, human_size, listed
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2
 
 KEYS_MOVE = (
-    "Adding partitions maps many keys to a different partition. Existing records are not moved, so consumers may get "
-    "a key's records out of order, and compaction keeps stale values. PublishConditional then needs an explicit "
-    "partition."
+    "Most keys continue in another partition, while their records stay. So consumers may get a key's records out of "
+    "order, and compaction keeps stale values. PublishConditional then needs an explicit partition."
 )
 
 app = typer.Typer(no_args_is_help=True, help="Create, show, change and delete topics.")
@@ -223,60 +221,56 @@ def _sizes(stored: PartitionStorage | None) -> tuple[str, str]:
 @app.command()
 def alter(
     topic: Topic,
-    partitions: Annotated[int | None, typer.Option(help=f"The new number of partitions. {KEYS_MOVE}")] = None,
+    partitions: Annotated[
+        int | None, typer.Option(help="The new number of partitions. A topic that has records needs --move-keys.")
+    ] = None,
+    move_keys: Annotated[
+        bool, typer.Option("--move-keys", help=f"Add partitions even if the topic has records. {KEYS_MOVE}")
+    ] = False,
     config: Config = None,
     delete_config: Annotated[
         list[str] | None,
         typer.Option("--delete-config", metavar="KEY", help="Reset a setting to the cluster's value. Can be repeated."),
     ] = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation in a terminal.")] = False,
+    yes: Yes = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
-    """Add partitions to a topic, and change its settings. In a terminal, it asks before a compacted topic grows.
+    """Add partitions to a topic, and change its settings. In a terminal, it asks before a change that deletes records.
 
     Example: ottla topics alter orders --partitions 12 --config retention.ms=3600000 --delete-config segment.bytes
     """
     configs = params.parse_assignments("--config", config or [])
     if partitions is None and not configs and not delete_config:
         raise typer.BadParameter("nothing to do: use --partitions, --config or --delete-config")
-    if partitions is not None and not yes and sys.stdin.isatty():
-        _confirm_growth(bootstrap, topic, partitions, configs.get("cleanup.policy", ""))
+    if move_keys and partitions is None:
+        raise typer.BadParameter("it needs --partitions", param_hint="--move-keys")
+    if partitions is not None and (configs or delete_config):
+        # A refusal must not leave half of the change behind.
+        runner.ask_admin(
+            bootstrap, lambda admin: admin.create_partitions(topic, partitions, move_keys=move_keys, validate_only=True)
+        )
+    if exits.may_ask(yes=yes):
+        confirm_deletions(bootstrap, _resource(topic), topic, configs, delete_config or [])
 
     async def work(admin: Admin) -> None:
         if configs or delete_config:
             await admin.alter_topic_configs(topic, set_=configs, unset=delete_config or [])
         if partitions is not None:
-            await admin.create_partitions(topic, partitions)
+            await admin.create_partitions(topic, partitions, move_keys=move_keys)
 
     runner.ask_admin(bootstrap, work)
     reports.report(
         json,
         {"topic": topic, "partitions": partitions, "set": configs, "unset": delete_config or []},
-        f"altered {topic}" if partitions is None else f"altered {topic}. {KEYS_MOVE}",
+        f"altered {topic}. {KEYS_MOVE}" if move_keys else f"altered {topic}",
     )
     if min_insync_replicas.KEY in configs:
         min_insync_replicas.warn_of_cap(bootstrap, topic)
 
 
-def _confirm_growth(bootstrap: str, topic: str, partitions: int, new_policy: str) -> None:
-    """End the command unless the user agrees, if the topic is or becomes compacted."""
-
-    async def settings_of(admin: Admin) -> dict[str, str]:
-        with suppress_codes(*DENIALS):
-            return {entry.name: entry.value for entry in await admin.topic_configs(topic)}
-        # Adding partitions needs no right to see the inherited settings.
-        return dict((await admin.topics([topic]))[0].configs)
-
-    if "compact" not in new_policy + runner.ask_admin(bootstrap, settings_of).get("cleanup.policy", ""):
-        return
-    echo(
-        f"{topic} is compacted. Producers will send many keys to another partition, while their old values stay where "
-        "they are for good, and readers cannot tell which is the latest. Partitions cannot be removed.",
-        err=True,
-    )
-    if not typer.confirm(f"Give {topic} {counted(partitions, 'partition')}?", err=True):
-        exits.fail(f"{topic} was not changed")
+def _resource(topic: str) -> admin_pb2.ConfigResource:
+    return admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=topic)
 
 
 @app.command()
@@ -284,6 +278,7 @@ def configs(
     topic: Topic,
     set_: Set = None,
     unset: Unset = None,
+    yes: Yes = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
@@ -291,8 +286,7 @@ def configs(
 
     Example: ottla topics configs orders --set retention.ms=3600000 --unset segment.bytes
     """
-    resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=topic)
-    show_or_change(resource, {"topic": topic}, topic, set_ or (), unset or (), bootstrap, json=json)
+    show_or_change(_resource(topic), {"topic": topic}, topic, set_ or (), unset or (), bootstrap, json=json, yes=yes)
     if not (set_ or unset) or min_insync_replicas.KEY in params.parse_assignments("--set", set_ or ()):
         min_insync_replicas.warn_of_cap(bootstrap, topic, was_changed=bool(set_))
 
@@ -301,10 +295,14 @@ def configs(
 def delete(
     topic: Annotated[list[str], typer.Argument(metavar="TOPIC", autocompletion=topic_names)],
     if_exists: Annotated[bool, typer.Option(help="Succeed if the topic does not exist.")] = False,
+    yes: Yes = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
-    """Permanently delete topics and all their records."""
+    """Permanently delete topics and all their records. In a terminal, it asks first."""
+    if exits.may_ask(yes=yes):
+        whose = "its" if len(topic) == 1 else "their"
+        exits.confirm(f"Permanently delete {listed(topic)} with all {whose} records?", "nothing was deleted")
 
     async def work(admin: Admin) -> list[dict[str, Any]]:
         outcome = []

@@ -87,16 +87,22 @@ class Admin:
         reply = await self._calls.ask(lambda stub: stub.DeleteTopics, pb.DeleteTopicsRequest(names=[name]))
         raise_error(reply.topics[0])
 
-    async def create_partitions(self, topic: str, total_count: int, *, validate_only: bool = False) -> None:
+    async def create_partitions(
+        self, topic: str, total_count: int, *, move_keys: bool = False, validate_only: bool = False
+    ) -> None:
         """Add partitions to a topic.
 
         Args:
             topic: The name of the topic.
             total_count: The number of partitions afterwards.
+            move_keys: Do so even if the topic has records. These stay, while most keys continue in another partition,
+                so a key's records lose their order, and a table shows old values and deleted keys.
             validate_only: Only check the request, and change nothing.
+
+        Raises:
+            KeysWouldMoveError: The topic has records, and `move_keys` is false.
         """
-        request = pb.CreatePartitionsRequest(topic=topic, total_count=total_count, validate_only=validate_only)
-        await self._calls.ask(lambda stub: stub.CreatePartitions, request)
+        await topics.create_partitions(self._calls, topic, total_count, move_keys, validate_only)
 
     async def topics(self, names: Sequence[str] = (), *, catch_up: bool = False) -> list[pb.Topic]:
         """Describe topics and their partitions.

@@ -201,6 +201,12 @@ class MisplacedKeyError(ClientError):
         self.home_partition = home_partition
 
 
+class KeysWouldMoveError(ClientError):
+    """A topic that has records was to gain partitions without `move_keys`. Nothing was changed."""
+
+    code = ErrorCode.INVALID_PARTITIONS
+
+
 class NoPartitionError(ClientError):
     """The topic has no partition with that number."""
 

@@ -29,3 +29,11 @@ def human_size(size: int) -> str:
     while value >= 1024 and unit < len(UNITS) - 1:
         value, unit = value / 1024, unit + 1
     return f"{value:.1f} {UNITS[unit]}" if unit else f"{size} {UNITS[0]}"
+
+
+def human_duration(milliseconds: int) -> str:
+    """Format a time in the largest unit that it equals or has twice, rounded down: 7,200,000 is "2 h"."""
+    for size, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")):
+        if milliseconds >= 2 * size or milliseconds == size:
+            return f"{milliseconds // size} {unit}"
+    return f"{milliseconds} ms"

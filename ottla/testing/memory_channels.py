@@ -140,8 +140,20 @@ def _create_topics(cluster: MemoryCluster, request: admin_pb2.CreateTopicsReques
 def _create_partitions(
     cluster: MemoryCluster, request: admin_pb2.CreatePartitionsRequest
 ) -> admin_pb2.CreatePartitionsResponse:
-    cluster.widen(request.topic, request.total_count)
+    if not request.validate_only:
+        cluster.widen(request.topic, request.total_count)
     return admin_pb2.CreatePartitionsResponse()
+
+
+def _list_offsets(cluster: MemoryCluster, request: log_pb2.ListOffsetsRequest) -> log_pb2.ListOffsetsResponse:
+    response = log_pb2.ListOffsetsResponse()
+    for query in request.queries:
+        if query.spec not in (log_pb2.OFFSET_SPEC_EARLIEST, log_pb2.OFFSET_SPEC_LATEST):
+            raise NotSimulatedError("the in-memory cluster of TestApp finds no offsets by time: use `ottla_cluster`")
+        log = cluster.topics[query.topic][query.partition]
+        offset = log.start if query.spec == log_pb2.OFFSET_SPEC_EARLIEST else log.end
+        response.offsets.add(topic=query.topic, partition=query.partition, offset=offset, timestamp_ms=-1)
+    return response
 
 
 def _producer_id(_: MemoryCluster, __: log_pb2.InitProducerIdRequest) -> log_pb2.InitProducerIdResponse:
@@ -206,6 +218,7 @@ _METHODS: dict[str, Callable[[MemoryCluster, Any], Any]] = {
     "GetMetadata": _metadata,
     "CreateTopics": _create_topics,
     "CreatePartitions": _create_partitions,
+    "ListOffsets": _list_offsets,
     "InitProducerId": _producer_id,
     "StreamProduce": _produce,
     "Publish": _publish,

@@ -150,7 +150,8 @@ class Applier:
                 validate_only=validate_only,
             )
         elif first.key == PARTITIONS:
-            await admin.create_partitions(subject, int(first.new), validate_only=validate_only)
+            # The plan has marked it as a risk, which its selection has accepted.
+            await admin.create_partitions(subject, int(first.new), move_keys=True, validate_only=validate_only)
         else:
             settings = {difference.key: difference.new for difference in differences}
             await admin.alter_topic_configs(subject, set_=settings, validate_only=validate_only)

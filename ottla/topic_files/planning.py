@@ -7,10 +7,10 @@ The order of a plan is DENYs, ALLOWs, quotas, topics. Wherever applying it is in
 before or afterwards, and no topic exists without its ACLs.
 """
 
-import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from ottla.client.maintenance.deleting_settings import deletes_more
 from ottla.common.commands import command_line
 from ottla.kraft.metadata import client_quotas
 from ottla.kraft.metadata.acls import (
@@ -28,7 +28,6 @@ from ottla.topic_files.formatting import plain_rate
 from ottla.topic_files.model import MIN_ISR, PARTITIONS, REPLICAS, ClusterSnapshot, DescribedTopic, Subject, TopicFile
 
 NO_AUTHORIZER = "the cluster has no authorizer, so it takes no ACLs: set authorizer.class.name=standard on its nodes"
-_DELETES = "can delete records"
 _WEAKENS = "acknowledged records can be lost more easily"
 
 
@@ -173,13 +172,11 @@ def _topic_differences(name: str, values: Mapping[str, str], topic: DescribedTop
             yield difference._replace(error=f"the partitions of topic {name!r} cannot be reduced to {value}: {remedy}")
         elif key == PARTITIONS:
             yield difference._replace(risk="moves keys to other partitions")
+        elif deletes_more(key, ConfigLayers(topic=old_values).topic_value(key)[0], value):
+            yield difference._replace(risk="can delete records")
         else:
             risk, applies = _RISKS.get(key, ("", lambda _old, _new: False))
             yield difference._replace(risk=risk if applies(old, new) else "")
-
-
-def _limit(value: int) -> float:
-    return math.inf if value < 0 else value
 
 
 def _stops_fsync(old: TopicConfig, new: TopicConfig) -> bool:
@@ -187,12 +184,6 @@ def _stops_fsync(old: TopicConfig, new: TopicConfig) -> bool:
 
 
 _RISKS: Mapping[str, tuple[str, Callable[[TopicConfig, TopicConfig], bool]]] = {
-    "cleanup.policy": (_DELETES, lambda old, new: (old.deletes, old.compacts) != (new.deletes, new.compacts)),
-    "retention.ms": (_DELETES, lambda old, new: _limit(new.retention_ms) < _limit(old.retention_ms)),
-    "retention.bytes": (_DELETES, lambda old, new: _limit(new.retention_bytes) < _limit(old.retention_bytes)),
-    "delete.retention.ms": (_DELETES, lambda old, new: new.delete_retention_ms < old.delete_retention_ms),
-    "min.compaction.lag.ms": (_DELETES, lambda old, new: new.min_compaction_lag_ms < old.min_compaction_lag_ms),
-    "max.compaction.lag.ms": (_DELETES, lambda old, new: new.max_compaction_lag_ms < old.max_compaction_lag_ms),
     "remote.storage.enable": ("changes where the only copy of old records is", lambda _old, _new: True),
     MIN_ISR: (_WEAKENS, lambda old, new: new.min_insync_replicas < old.min_insync_replicas),
     "unclean.leader.election.enable": (_WEAKENS, lambda _old, new: new.unclean_leader_election_enable),

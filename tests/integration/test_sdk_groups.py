@@ -239,7 +239,7 @@ async def test_a_pattern_takes_in_new_topics_and_new_partitions(cluster: LocalCl
             await until(lambda: len(member.read) == 1, "a topic that is new")
             await filled(cluster, admin, "wild-b", partitions=1, records=1)
             await until(lambda: len(member.read) == 2, "another one")
-            await admin.create_partitions("wild-b", 3)
+            await admin.create_partitions("wild-b", 3, move_keys=True)
             await until(lambda: len(member.consumer.assignment) == 4, "new partitions")
             assert member.consumer.subscription == ["wild-a", "wild-b"]
 

@@ -228,7 +228,8 @@ async def _decide(
     _echo_since(filters)
     async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
         entries = await _named(dead_letters, numbers) if numbers else await dead_letters.find(**filters)
-        if len(entries) > 1 and not yes:
+        is_discarded = bool(entries) and verdict is not DeadLetterVerdict.REDRIVEN
+        if (len(entries) > 1 and not yes) or (is_discarded and exits.may_ask(yes=yes)):
             _confirm(verdict, group, entries)
         with waits.progress_bar(verdict.value, len(entries)) as progress:
             if verdict is DeadLetterVerdict.REDRIVEN:
@@ -246,7 +247,7 @@ async def _named(dead_letters: OpenDeadLetters, numbers: Sequence[int]) -> list[
 
 def _confirm(verdict: DeadLetterVerdict, group: str, entries: Sequence[DeadLetterEntry]) -> None:
     topics = ", ".join(sorted({entry.origin.topic for entry in entries}))
-    what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
+    what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "will be discarded"
     echo(f"{counted(len(entries), 'dead letter')} of group {group}, from {topics}, {what}.", err=True)
     exits.fail_unless_confirmed()
 

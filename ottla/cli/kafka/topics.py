@@ -86,7 +86,7 @@ async def _topics(admin: Admin, args: argparse.Namespace) -> int:
         elif args.delete:
             await admin.delete_topic(topic.name)
         elif args.alter:
-            await admin.create_partitions(topic.name, args.partitions)
+            await admin.create_partitions(topic.name, args.partitions, move_keys=True)
         else:
             await _describe(admin, topic, args)
     return 0

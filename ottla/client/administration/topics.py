@@ -3,8 +3,10 @@
 from collections.abc import Mapping, Sequence
 
 from ottla.client.administration.calls import AdminCalls
-from ottla.client.errors import raise_error
+from ottla.client.errors import KeysWouldMoveError, raise_error
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
+from ottla.common.commands import command_line
+from ottla.retries.topic_names import RETRY_LOG
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
 
@@ -14,6 +16,34 @@ async def topics(calls: AdminCalls, names: Sequence[str], catch_up: bool) -> lis
     for topic in reply.topics:
         raise_error(topic)
     return list(reply.topics)
+
+
+async def create_partitions(
+    calls: AdminCalls, topic: str, total_count: int, move_keys: bool, validate_only: bool
+) -> None:
+    # A retry log must follow its source, whose keys have already moved.
+    is_refused = not (move_keys or topic.endswith(f".{RETRY_LOG}")) and await _has_records(calls, topic)
+    # The node's own objections come first, because `move_keys` would not remove them.
+    request = pb.CreatePartitionsRequest(
+        topic=topic, total_count=total_count, validate_only=validate_only or is_refused
+    )
+    await calls.ask(lambda stub: stub.CreatePartitions, request)
+    if is_refused:
+        copy = command_line("ottla topics copy {} NEW --partitions {}", topic, total_count)
+        raise KeysWouldMoveError(
+            f"topic {topic!r} has records, which stay where they are while most keys move to another partition. Jobs "
+            "of one key could then run at once or out of order, a table would show old values and deleted keys, and "
+            f"a repeated request could be stored twice. `{copy}` makes a larger topic without these faults. To grow "
+            "this one anyway, pass --move-keys, or move_keys in a program"
+        )
+
+
+async def _has_records(calls: AdminCalls, topic: str) -> bool:
+    (described,) = await topics(calls, [topic], catch_up=True)
+    partitions = [(topic, partition.partition) for partition in described.partitions]
+    starts = await offsets(calls, dict.fromkeys(partitions, OffsetSpec.EARLIEST))
+    ends = await offsets(calls, dict.fromkeys(partitions, OffsetSpec.LATEST))
+    return any(ends[partition].offset > starts[partition].offset for partition in partitions)
 
 
 async def configs(calls: AdminCalls, resource: pb.ConfigResource) -> list[pb.ConfigEntry]:

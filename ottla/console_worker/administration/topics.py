@@ -5,6 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from ottla.client.admin import Admin
+from ottla.client.maintenance.deleting_settings import deleting_changes
 from ottla.client.maintenance.trimming import trim_topic
 from ottla.client.offsets import OffsetSpec
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -28,9 +29,10 @@ class TopicCreation(NamedTopic, frozen=True):
 
 
 class PartitionIncrease(NamedTopic, frozen=True):
-    """The number of partitions that a topic shall have."""
+    """The number of partitions that a topic shall have. A topic that has records needs `move_keys`."""
 
     total: Int32
+    move_keys: bool = False
 
 
 class TopicTruncation(NamedTopic, frozen=True):
@@ -49,10 +51,17 @@ class TruncationResult(ChangeResult, frozen=True):
 
 
 class TopicSettingChanges(NamedTopic, frozen=True):
-    """Values to set, and settings that shall get the value of the next source."""
+    """Values to set, and settings that shall get the value of the next source. dry_run: change nothing."""
 
     set: _Settings = field(default_factory=dict)
     reset: Annotated[list[str], Meta(max_length=SETTINGS_MAX)] = field(default_factory=list)
+    dry_run: bool = False
+
+
+class SettingsResult(ChangeResult, frozen=True):
+    """deleting: those changes of a dry run that can delete records, in words."""
+
+    deleting: list[str] = field(default_factory=list)
 
 
 class TopicSetting(Struct, frozen=True):
@@ -101,7 +110,7 @@ class TopicOperations:
     async def add_partitions(self, _caller: Caller, request: PartitionIncrease) -> ChangeResult:
         """Increase the number of partitions."""
         async with Admin(self._bootstrap) as admin:
-            await admin.create_partitions(request.topic, request.total)
+            await admin.create_partitions(request.topic, request.total, move_keys=request.move_keys)
         return ChangeResult()
 
     @route("POST", "/topics/{topic}/truncate")
@@ -133,11 +142,14 @@ class TopicOperations:
         return TopicSettingList([_setting(entry) for entry in sorted(entries, key=lambda entry: entry.name)])
 
     @route("POST", "/topics/{topic}/settings")
-    async def change_topic_settings(self, _caller: Caller, request: TopicSettingChanges) -> ChangeResult:
+    async def change_topic_settings(self, _caller: Caller, request: TopicSettingChanges) -> SettingsResult:
         """Set and reset settings of a topic, atomically."""
+        resource = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_TOPIC, name=request.topic)
         async with Admin(self._bootstrap) as admin:
-            await admin.alter_topic_configs(request.topic, set_=request.set, unset=request.reset)
-        return ChangeResult(len(request.set) + len(request.reset))
+            await admin.alter_configs(resource, set_=request.set, unset=request.reset, validate_only=request.dry_run)
+            if request.dry_run:
+                return SettingsResult(0, deleting=await deleting_changes(admin, resource, request.set, request.reset))
+        return SettingsResult(len(request.set) + len(request.reset))
 
 
 def _setting(entry: admin_pb2.ConfigEntry) -> TopicSetting:

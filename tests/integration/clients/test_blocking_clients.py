@@ -100,7 +100,7 @@ def test_a_running_producer_hears_of_new_limits_and_partitions(cluster: LocalClu
     with ottla.sync.Admin(cluster.bootstrap) as admin, ottla.sync.Producer(cluster.bootstrap, linger_ms=50) as producer:
         producer.send_and_wait("altered", b"x")
         admin.alter_topic_configs("altered", set_={"max.message.bytes": "5000"})
-        admin.create_partitions("altered", 2)
+        admin.create_partitions("altered", 2, move_keys=True)
         _in_the_end(lambda: producer.send_and_wait("altered", b"x" * 3000, partition=1))
 
         def long_one_is_refused() -> None:

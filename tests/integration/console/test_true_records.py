@@ -100,7 +100,7 @@ def test_added_partitions_hide_no_key_and_no_new_record(cluster, tab):
     tab.visit(cluster.node(1).http, "/topics/grown/messages?key=anna&live=1")
     expect(tab.page.locator(".list-status")).to_have_text("Live: 0 new records")
     with Admin(cluster.bootstrap) as admin:
-        admin.create_partitions("grown", 7)
+        admin.create_partitions("grown", 7, move_keys=True)
         admin.topics(catch_up=True)
     send(cluster, "grown", [b"new"], key=b"anna", partition=6)
     expect(tab.page.locator(".list-status")).to_have_text("Live: 1 new record")

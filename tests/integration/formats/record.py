@@ -191,7 +191,7 @@ async def _clicks(cluster: LocalCluster) -> None:
     async with ottla.Admin(cluster.bootstrap) as admin, ottla.Producer(cluster.bootstrap, linger_ms=0) as producer:
         for click in range(contents.CLICKS):
             await producer.send_and_wait("clicks", b"%d" % click)
-        await admin.create_partitions("clicks", 2)
+        await admin.create_partitions("clicks", 2, move_keys=True)
 
 
 async def _committed(cluster: LocalCluster) -> None:

@@ -210,7 +210,7 @@ def test_new_partitions_are_read_soon(ottla_cluster: Cluster, listeners: list[An
     stream = Stream(listeners[0], group, [topic])
     stream.ack(stream.take(1))
     with ottla.sync.Admin(ottla_cluster.grpc) as admin:
-        admin.create_partitions(topic, 2)
+        admin.create_partitions(topic, 2, move_keys=True)
     record = log_pb2.Record(value_text="after")
     listeners[0].Publish(pb.PublishRequest(topic=topic, partition=1, records=[record]))
     assert stream.take(2)[1].record.value_text == "after"

@@ -204,7 +204,7 @@ def test_a_retry_log_gets_the_partitions_of_its_topic(ottla_cluster: Cluster) ->
         async with made():
             await ottla_cluster.until(lambda: 0 in done, timeout=LIMIT_S)
         async with Admin(ottla_cluster.grpc) as admin:
-            await admin.create_partitions(topic, 3)
+            await admin.create_partitions(topic, 3, move_keys=True)
         # The fixture's own producer still knows only one partition.
         async with Producer(ottla_cluster.grpc) as producer:
             for key, order in orders(30, 10):

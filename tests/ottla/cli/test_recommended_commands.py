@@ -90,6 +90,7 @@ COMMANDS = {
     "ottla topics list": "ottla topics list",
     "ottla topics delete {}": "ottla topics delete orders",
     "ottla topics copy {} NEW": ("ottla topics copy orders NEW"),
+    "ottla topics copy {} NEW --partitions {}": "ottla topics copy orders NEW --partitions 6",
     "ottla topics alter {} --partitions {}": ("ottla topics alter orders --partitions 3"),
     "ottla topics alter {} --config {}": ("ottla topics alter orders --config max.message.bytes=2000000"),
     "ottla topics describe --unavailable": "ottla topics describe --unavailable",

@@ -46,7 +46,7 @@ MOVES, STAYS = key_in(0, 1, 2), key_in(0, 0, 0)
 
 
 async def grow(cluster: Cluster, total: int) -> None:
-    await cluster.admin.create_partitions(TOPIC, total)
+    await cluster.admin.create_partitions(TOPIC, total, move_keys=True)
     for node in cluster.nodes:
         await cluster.broker(node.node_id).admin.catch_up()
 

@@ -105,7 +105,7 @@ async def test_a_live_reader_gets_new_records_new_partitions_and_keepalives(node
         await reader.read_until(lambda: len(reader.responses) > 40, within_s=40)
         await cluster.publish("a")
         await reader.read_value("a", within_s=0.2)
-        await cluster.admin.create_partitions(TOPIC, 3)
+        await cluster.admin.create_partitions(TOPIC, 3, move_keys=True)
         await cluster.publish("new", partition=2)
         await reader.read_value("new", within_s=0.2)
         assert (await snapshot(cluster, node, cursor=reader.responses[0].cursor)).values == reader.values
@@ -233,7 +233,7 @@ async def test_a_reader_of_a_keys_partition_ends_when_the_key_moves() -> None:
             assert readers[key].values == ["chosen"]
             # The second cursor is for the whole topic.
             cursors[key] = readers[key].cursor, (await snapshot(cluster, OTHER, key_text=key)).cursor
-        await cluster.admin.create_partitions(TOPIC, 3)
+        await cluster.admin.create_partitions(TOPIC, 3, move_keys=True)
         await cluster.publish("new", key_text=stays)
         await readers[stays].read_value("new")
         moved = f"OUT_OF_RANGE: the key now belongs to {TOPIC}-1"
@@ -274,7 +274,7 @@ async def test_the_keys_of_a_reader_of_their_partition_must_share_it() -> None:
         status = await Reader(cluster, OTHER, key_texts=[stays, elsewhere], key_partition_only=True).end()
         assert status.startswith("INVALID_ARGUMENT: the keys belong to 2 partitions")
         reader = await Reader(cluster, OTHER, key_texts=[stays, moves], key_partition_only=True).catch_up()
-        await cluster.admin.create_partitions(TOPIC, 3)
+        await cluster.admin.create_partitions(TOPIC, 3, move_keys=True)
         assert (await reader.end(1)).startswith(f"OUT_OF_RANGE: the key now belongs to {TOPIC}-1")
 
 

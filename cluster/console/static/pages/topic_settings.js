@@ -16,10 +16,12 @@ const INT64_MAX = "9223372036854775807";
 const SOURCES = { topic: "This topic", broker: "Node", cluster: "Cluster", static: "Node's file", default: "Default" };
 
 const UNITS = {
-  ms: { format: duration, parse: parseDuration, advice: "Milliseconds, or a time such as 7 days or 1 h 30 min." },
-  bytes: { format: bytes, parse: parseBytes, advice: "Bytes, or a size such as 500 MB or 1 GiB." },
+  ms: { format: duration, parse: parseDuration, advice: "A time such as 7 days, 1 h 30 min or 500 ms.", examples: (n) => `${n} days or ${n} ms` },
+  bytes: { format: bytes, parse: parseBytes, advice: "A size such as 500 MB or 1 GiB.", examples: (n) => `${n} GB or ${n} bytes` },
 };
 const unitOf = (name) => UNITS[name.split(".").at(-1)];
+/** Whoever types 7 for a retention hardly means 7 ms, and the mistake cannot be undone. */
+const lacksUnit = (name, text) => name.includes("retention.") && !!unitOf(name) && Number(text) > 0 && Number.isSafeInteger(Math.round(text));
 
 /** Returns the number for a text with units. Any other text goes to the node unchanged, which says what it accepts. */
 function inDigits(name, text) {
@@ -43,19 +45,42 @@ function Value({ name, value, replicas }) {
   return html`<code>${value}</code>${words && html`<p class="hint">${words}</p>`}`;
 }
 
-function ChangeSetting({ setting: { name, value, description, replicas }, onChange, onClose }) {
-  const [typed, setTyped] = useState(value);
+/** A dialog that sends `changes`. If they can delete records, it says so first, and asks for the topic's name. */
+function SettingDialog({ topic, changes, submit, onChange, children, ...dialog }) {
+  const [checked, setChecked] = useState({});
+  const deleting = checked.changes === JSON.stringify(changes) && checked.deleting;
+  async function send() {
+    if (!deleting) {
+      const found = await request("POST", path`/topics/${topic}/settings`, { ...changes, dry_run: true });
+      if (found.deleting.length) {
+        setChecked({ changes: JSON.stringify(changes), deleting: found.deleting.join(", ") });
+        return false;
+      }
+    }
+    await onChange(changes);
+  }
+  return html`<${FormDialog} ...${dialog} submit=${deleting ? `${submit} and delete records` : submit} danger=${!!deleting}
+    confirmName=${deleting ? topic : undefined} onSubmit=${send}>
+    ${children}
+    ${deleting && html`<p role="alert">Changing ${deleting} can delete records for good, even those that a group has not read.</p>`}
+  <//>`;
+}
+
+function ChangeSetting({ setting: { name, value, description, replicas }, ...dialog }) {
+  const [typed, setTyped] = useState(lacksUnit(name, value) ? `${value} ${name.split(".").at(-1)}` : value);
   const digits = inDigits(name, typed);
-  const hint = digits === typed ? inWords(name, typed, replicas) || unitOf(name)?.advice : `= ${digits}`;
-  return html`<${FormDialog} title="Change ${name}" submit="Save" onSubmit=${() => onChange({ set: { [name]: digits } })} onClose=${onClose}>
+  const isUnclear = lacksUnit(name, typed);
+  const meaning = digits === typed ? inWords(name, typed, replicas) || unitOf(name)?.advice : `= ${digits}${inWords(name, digits) && ` (${inWords(name, digits)})`}`;
+  const hint = isUnclear ? `Add a unit, as in ${unitOf(name).examples(typed.trim())}.` : meaning;
+  return html`<${SettingDialog} title="Change ${name}" submit="Save" changes=${{ set: { [name]: digits } }} disabled=${isUnclear} ...${dialog}>
     <p class="muted"><${Prose} text=${description} /></p>
     <${Field} label="Value" class="mono" value=${typed} onInput=${(event) => setTyped(event.target.value)} hint=${hint} />
   <//>`;
 }
 
-function ResetSetting({ setting: { name, value, inherited, replicas }, onChange, onClose }) {
+function ResetSetting({ setting: { name, value, inherited, replicas }, ...dialog }) {
   const shown = (each) => html`<code>${each || "empty"}</code>${inWords(name, each, replicas) && ` (${inWords(name, each, replicas)})`}`;
-  return html`<${FormDialog} title="Reset ${name}" submit="Reset" onSubmit=${() => onChange({ reset: [name] })} onClose=${onClose}>
+  return html`<${SettingDialog} title="Reset ${name}" submit="Reset" changes=${{ reset: [name] }} ...${dialog}>
     <p>The value changes from ${shown(value)} to ${inherited === null ? "its default" : shown(inherited)}, and then follows the cluster's setting.</p>
   <//>`;
 }
@@ -111,6 +136,6 @@ export default function TopicSettings({ topic }) {
             empty=${html`<${Empty} title="No setting matches." />`} />
         <//>`}
     <//>
-    ${dialog && html`<${dialog.View} setting=${dialog.setting} onChange=${change} onClose=${() => setDialog()} />`}
+    ${dialog && html`<${dialog.View} topic=${topic} setting=${dialog.setting} onChange=${change} onClose=${() => setDialog()} />`}
   <//>`;
 }

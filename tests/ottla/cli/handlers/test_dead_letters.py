@@ -5,11 +5,13 @@ import json
 import os
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from ottla.app.app import App
+from ottla.cli import exits
 from ottla.cli.handlers.dead_letters_output import shown
 from ottla.retries.core.policy import Retry
 from ottla.test_cluster.cluster import Cluster
@@ -107,6 +109,12 @@ def test_a_dead_letter_can_be_edited_and_redriven(
     billing.serve(3, 3)
     assert billing.handled == [5, 6, 7]
     assert numbers(ottla, group) == [2]
+
+
+def test_a_terminal_asks_before_even_one_is_discarded(ottla, billing, monkeypatch):
+    monkeypatch.setattr(exits, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True)))
+    asked = ottla(f"dead-letters discard {billing.group} 2", stdin="n\n")
+    assert (asked.code, "will be discarded" in asked.err, numbers(ottla, billing.group)) == (1, True, [0, 1, 2])
 
 
 def test_a_dead_letter_can_be_discarded(ottla: Ottla, billing: Billing) -> None:

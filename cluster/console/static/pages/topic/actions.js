@@ -6,18 +6,21 @@ import { bytes, parseDateTime, plural, zone } from "../../ui/format.js";
 import { navigate, path } from "../../ui/location.js";
 import { html, useState } from "../../ui/preact.js";
 
-export function AddPartitions({ topic, count, isCompacted, onClose }) {
+/** records: how many the topic has; null if that is unknown. */
+export function AddPartitions({ topic, count, records, isCompacted, onClose }) {
+  const movesKeys = records === null || records > 0;
   async function add({ total }) {
-    await request("POST", path`/topics/${topic}/partitions`, { total });
+    await request("POST", path`/topics/${topic}/partitions`, { total, move_keys: movesKeys });
     toast(`Topic ${topic} now has ${total} partitions.`);
   }
-  return html`<${FormDialog} title="Add partitions" submit="Add" danger=${isCompacted} confirmName=${isCompacted ? topic : undefined}
-    onSubmit=${add} onClose=${onClose}>
-    <p>Adding partitions maps many keys to a different partition, so consumers may get a key's new records
-      before its older ones. Partitions cannot be removed.</p>
-    ${isCompacted && html`<p>This topic is compacted. A key that moves keeps its old value in its old partition for
-      good, and readers cannot tell which of the two is the latest.</p>`}
-    <${Field} label="New number of partitions" name="total" type="number" min=${count + 1} required hint="The topic has ${count}." />
+  return html`<${FormDialog} title="Add partitions" submit=${movesKeys ? "Add and move keys" : "Add"} danger=${movesKeys}
+    confirmName=${movesKeys ? topic : undefined} onSubmit=${add} onClose=${onClose}>
+    ${movesKeys && html`<p>The topic's records stay where they are, while most keys move to another partition. Jobs of
+      one key may then run at once or out of order, and a repeated request may be stored twice.
+      ${isCompacted && " A table of this compacted topic shows old values and deleted keys for good."}</p>
+      <p><code>ottla topics copy</code> makes a larger topic without these faults.</p>`}
+    <${Field} label="New number of partitions" name="total" type="number" min=${count + 1} required
+      hint="The topic has ${count}. Partitions cannot be removed." />
   <//>`;
 }
 

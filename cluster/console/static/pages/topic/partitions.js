@@ -73,7 +73,8 @@ export function Partitions({ topic, detail, may }) {
     html`<${DialogButton} label="Reassign">${(close) => html`<${Reassign} topic=${topic} detail=${detail} onClose=${close} />`}<//>`}
     ${may("CreatePartitions") &&
     html`<${DialogButton} label="Add partitions">
-      ${(close) => html`<${AddPartitions} topic=${topic} count=${partitions.length} isCompacted=${detail.is_compacted} onClose=${close} />`}
+      ${(close) => html`<${AddPartitions} topic=${topic} count=${partitions.length} records=${detail.summary.records}
+        isCompacted=${detail.is_compacted} onClose=${close} />`}
     <//>`}`;
   return html`<${Card} title="Partitions and their leaders" actions=${actions} flush>
     <${ReplicaMap} partitions=${partitions} brokers=${brokers} conditions=${conditions} onChoose=${(chosen) => setQuery({ partition: chosen })} />
