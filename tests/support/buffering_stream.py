@@ -29,3 +29,6 @@ class BufferingStream:
             self.writes.append((round(asyncio.get_running_loop().time() - self._began_s, 6), self._buffered))
             self._buffered = []
         self._has_more = False
+
+    def invocation_metadata(self) -> tuple[()]:
+        return ()

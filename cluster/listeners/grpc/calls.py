@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable
+from functools import cached_property
 from typing import Any, cast
 
 import grpc.aio
@@ -32,6 +33,12 @@ class FirstMessageTimeoutError(OttlaError):
     retriable = True
 
 
+class RequestIdRequiredError(OttlaError):
+    """A request without an id was repeated, so no node can know whether an earlier attempt has stored it."""
+
+    code = ErrorCode.REQUEST_ID_REQUIRED
+
+
 class Call:
     """A call whose client is identified."""
 
@@ -47,8 +54,17 @@ class Call:
         """Return the seconds until the deadline; None without one."""
         return self._context.time_remaining()
 
-    def is_repeated(self) -> bool:
-        """Return whether the client's gRPC library has sent this call before, by its retry policy (gRFC A6)."""
+    def refuse_repeat_without_id(self, request_id: str) -> None:
+        """Raise RequestIdRequiredError if a request of this call could store its records a second time."""
+        if not request_id and self._is_repeated:
+            raise RequestIdRequiredError(
+                "gRPC has repeated this call, whose request has no request_id, and an earlier attempt may have stored "
+                "its records: set request_id to a new UUID for each request, so that a repeat stores them only once"
+            )
+
+    @cached_property
+    def _is_repeated(self) -> bool:
+        """Whether the client's gRPC library has sent this call before, by its retry policy (gRFC A6)."""
         metadata: Any = self._context.invocation_metadata() or ()
         return any(key == "grpc-previous-rpc-attempts" and value != "0" for key, value in metadata)
 

@@ -7,7 +7,6 @@ import asyncio
 import sys
 import tracemalloc
 from collections.abc import Iterable
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -105,7 +104,7 @@ class Publisher:
         service: Any = Mock(partitions=AsyncMock(return_value=1), check_size=self._check_size, submit=self._submit)
         publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()), RequestMemory())
         self.memory = publish.memory
-        stream: Any = SimpleNamespace(read=self._read, write=self._write, expect_more=lambda: None)
+        stream: Any = Mock(read=self._read, write=self._write)
         self.call = asyncio.create_task(stream_publish.serve(publish, ANYBODY, stream))
 
     async def _read(self) -> pb.StreamPublishRequest | None:

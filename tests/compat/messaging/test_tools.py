@@ -121,7 +121,13 @@ def test_the_repeat_of_a_request_without_an_id_is_refused(ottla_cluster: Cluster
             client.PublishAtomic(atomic, metadata=repeat)
         atomic.request_id = "once"
         client.PublishAtomic(atomic, metadata=repeat)
-    assert len(ottla_cluster.read(request.topic)) == len(stored) + 1
+        messages = [pb.StreamPublishRequest(), *(pb.StreamPublishRequest(publish=request) for _ in range(2))]
+        messages[1].publish.request_id = "in a stream"
+        responses = client.StreamPublish(iter(messages), metadata=repeat)
+        assert [len(next(responses).published.records) for _ in range(2)] == [0, 1]
+        with pytest.raises(grpc.RpcError, match=r"(?s)FAILED_PRECONDITION.*set request_id"):
+            next(responses)
+    assert len(ottla_cluster.read(request.topic)) == len(stored) + 2
 
 
 def judged(checker: Sequence[str], text: str) -> str:

@@ -14,22 +14,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
-from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import messaging_pb2 as pb
-
-
-class RequestIdRequiredError(OttlaError):
-    """A request without an id was repeated, so no node can know whether an earlier attempt has stored it."""
-
-    code = ErrorCode.REQUEST_ID_REQUIRED
-
-
-def _refuse_repeat_without_id(request_id: str, call: Call) -> None:
-    if not request_id and call.is_repeated():
-        raise RequestIdRequiredError(
-            "gRPC has repeated this request, which has no request_id, and an earlier attempt may have stored its "
-            "records: set request_id to a new UUID for each request, so that a repeat stores them only once"
-        )
 
 
 class GrpcMessaging:
@@ -56,12 +41,12 @@ class GrpcMessaging:
 
     def Publish(self, request: pb.PublishRequest, call: Call) -> Coroutine[Any, Any, pb.PublishResponse]:
         """Publish the records of one request."""
-        _refuse_repeat_without_id(request.request_id, call)
+        call.refuse_repeat_without_id(request.request_id)
         return self._calls.finish(self._publish.publish(call.caller, request, call.time_remaining()))
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, call: Call) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
-        _refuse_repeat_without_id(request.request_id, call)
+        call.refuse_repeat_without_id(request.request_id)
         return await self._calls.finish(self._atomic.publish(call.caller, request, call.time_remaining()))
 
     async def PublishConditional(

@@ -106,6 +106,7 @@ class _PublishStream:
         self._unanswered_records += pending.records
         if message.HasField("publish"):
             try:
+                self._stream.refuse_repeat_without_id(message.publish.request_id)
                 pending.publishes = await self._publish.encode_batches(self._caller, message.publish)
             except OttlaError as error:
                 # The tracebacks would keep the message.
