@@ -19,12 +19,16 @@ def copy(
     partitions: Annotated[
         int | None, typer.Option(min=1, help="The number of partitions of the target. Default: as in the source.")
     ] = None,
+    by_key: Annotated[
+        bool, typer.Option("--by-key", help="Put each record into the partition of its key, wherever it was.")
+    ] = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
-    """Copy the committed records of a topic, each to the partition of its key. Stop the source's producers first.
+    """Copy the committed records of a topic. Stop the source's producers first.
 
-    A new target gets the source's settings. Example: ottla topics copy seats seats-2 --partitions 12
+    Records keep their partitions if the target has as many, and the source has never gained any. Otherwise they are
+    placed by key. A new target gets the source's settings. Example: ottla topics copy seats seats-2 --partitions 12
     """
     from ottla.cli.producing import say_why_it_waits
     from ottla.client.topic_copy import TopicCopy
@@ -33,7 +37,7 @@ def copy(
 
     async def work() -> CopyResult:
         with waits.progress_bar(f"copying {source}", 1) as advance:
-            return await TopicCopy(bootstrap, source, target, advance, say_why_it_waits).run(partitions)
+            return await TopicCopy(bootstrap, source, target, advance, say_why_it_waits).run(partitions, by_key=by_key)
 
     result = runner.run(work())
     settings = "" if result.is_created else ", which keeps its own settings"
@@ -41,8 +45,13 @@ def copy(
         f"copied {counted(result.records, 'record')} to {counted(result.partitions, 'partition')} of {target}{settings}"
     ]
     if result.misplaced:
-        lines.append(
-            f"{counted(result.misplaced, 'record')} lay outside the partition of the key. The order of those keys is a "
-            "guess by their timestamps."
+        consequence = (
+            "Those keys have moved, and their order is a guess by their timestamps. Let all producers use that "
+            "partitioner: in librdkafka, set partitioner=murmur2_random."
+            if result.is_by_key
+            else "They have kept their partitions, which suits producers with another partitioner. To move them, as a "
+            "Table needs it, copy with --by-key."
         )
+        records = counted(result.misplaced, "record")
+        lines.append(f"{records} lay outside the partition that Ottla and Java choose for the key. {consequence}")
     reports.report(json, {"source": source, "target": target, **result._asdict()}, *lines)

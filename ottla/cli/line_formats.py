@@ -45,17 +45,18 @@ class PlainLines(NamedTuple):
 
 
 class RecordLines(NamedTuple):
-    """Each line that is not blank is a record, as `ottla consume --json` prints it."""
+    """Each line that is not blank is a record, as `ottla consume --json` prints it, with the line's partition."""
 
     topic: str
     keeps_partitions: bool
+    """Whether each line needs a partition."""
     to_protobuf: ToProtobuf | None = None
 
     def parse(self, line: bytes) -> JsonRecord | None:
         """Raises ClientError."""
         if not line or line.isspace():
             return None
-        topic, value, key, partition, timestamp_ms, headers = decode(line, self.topic, self.to_protobuf)
-        if self.keeps_partitions and partition is None:
+        record = decode(line, self.topic, self.to_protobuf)
+        if self.keeps_partitions and record.partition is None:
             raise ClientError("it has no partition: add one, or omit --keep-partitions")
-        return JsonRecord(topic, value, key, partition if self.keeps_partitions else None, timestamp_ms, headers)
+        return record

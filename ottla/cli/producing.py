@@ -19,6 +19,7 @@ from ottla.client.json_records import JsonRecord
 from ottla.client.producer import Producer
 from ottla.common.clock import wall_ms
 from ottla.common.concurrency import run_until_first_ends
+from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.records.batch import NO_TIMESTAMP
 from ottla.records.record import Header
@@ -37,12 +38,17 @@ def say_why_it_waits(reason: str) -> None:
 
 
 class LineProducer:
-    """Sends lines to one topic. The producer must know the topic."""
+    """Sends lines to one topic. The producer must know the topic. `by_key` overrides the partitions of the lines."""
 
-    def __init__(self, producer: Producer, topic: str, parse: ParseLine, *, prints_offsets: bool = False) -> None:
+    def __init__(
+        self, producer: Producer, topic: str, parse: ParseLine, *, by_key: bool = False, prints_offsets: bool = False
+    ) -> None:
         self._producer = producer
         self._topic = topic
         self._parse = parse
+        self._by_key = by_key
+        self._moved = 0
+        """The records with a key that went to another partition than their line names."""
         self._sender = BulkSender(producer, topic, say_why_it_waits)
         self._unprinted = deque[Delivery]() if prints_offsets else None
         self._has_sent = asyncio.Event()
@@ -91,7 +97,18 @@ class LineProducer:
             raise
         finally:
             self._print_offsets()
+            self._report_moved_keys()
         return sender.count
+
+    def _report_moved_keys(self) -> None:
+        if self._moved:
+            echo(
+                f"ottla: the key has placed {counted(self._moved, 'record')} in another partition than the line names. "
+                "That is right for Ottla's and Java's producers. For those with another partitioner, such as "
+                "librdkafka's default, import with --keep-partitions into an empty topic with the same number of "
+                "partitions as the export",
+                err=True,
+            )
 
     async def _follow_acknowledgements(self) -> None:
         """Print offsets and notice failures, also while the input is silent."""
@@ -108,7 +125,7 @@ class LineProducer:
         return f"Everything up to line {number} is stored, and later lines may be, too"
 
     async def _send_chunk(self, chunk: Sequence[bytes], *, one_by_one: bool) -> None:
-        sender, producer = self._sender, self._producer
+        sender, producer, by_key = self._sender, self._producer, self._by_key
         for record in self._records(chunk):
             headers: Sequence[Header]
             topic, value, key, partition, timestamp_ms, headers = record
@@ -117,9 +134,11 @@ class LineProducer:
                     value, headers = await producer.values.download(topic, record)
                 if producer.stores_large_values:
                     value, headers = await producer.store_if_large(self._topic, key, value, headers)
-                delivery = sender.send(self._number, key, value, partition, headers, timestamp_ms)
+                delivery = sender.send(self._number, key, value, None if by_key else partition, headers, timestamp_ms)
             except ClientError as error:
                 raise ClientError(f"line {self._number}: {error}") from error
+            if partition is not None and key is not None and delivery.batch.partition != partition:
+                self._moved += 1
             if self._unprinted is not None:
                 self._unprinted.append(delivery)
             if one_by_one:
@@ -149,7 +168,7 @@ class LineProducer:
         try:
             if record.headers and has_claim_check(record):
                 producer.values.accept(record.topic, record)
-            producer.check_fits(self._topic, record.partition, size)
+            producer.check_fits(self._topic, None if self._by_key else record.partition, size)
         except ClientError as error:
             raise ClientError(f"line {self._number}: {error}") from error
 

@@ -142,7 +142,9 @@ def produce(
         settings: Any = {"acks": acks, "compression": compression.value, "max_block_s": max_block}
         async with Producer(bootstrap, **settings) as producer:
             await producer.partitions_for(topic)
-            lines = LineProducer(producer, topic, parse, prints_offsets=json)
+            lines = LineProducer(
+                producer, topic, parse, by_key=bool(records) and not keep_partitions, prints_offsets=json
+            )
             if (records or protobuf) and file is not None and file.is_file():
                 await runner.with_admin(bootstrap, partial(lines.check, file))
             return await lines.send(_arguments(values) if values else lines.read(file))

@@ -1,4 +1,7 @@
-"""Copies the committed records of a topic to an empty one, with each key in its partition there.
+"""Copies the committed records of a topic to an empty one.
+
+Records keep their partitions where they can, because the copy does not know the partitioner of the producers. It places
+keys by Kafka's hash if the number of partitions differs, or if the source has grown, so that keys have moved already.
 
 The copy is exact because the source stands still, fetches continue at their offsets, and the producer is idempotent.
 The first is checked before and afterwards. Partitions have no order among each other, so they are merged by the
@@ -57,12 +60,13 @@ CODECS: Mapping[int, CompressionName] = {
 
 
 class CopyResult(NamedTuple):
-    """misplaced: the records that lay outside their key's partition."""
+    """misplaced: the records that lay outside their key's partition. Unless `is_by_key`, they still do."""
 
     records: int
     partitions: int
     misplaced: int
     is_created: bool
+    is_by_key: bool
 
 
 class _Snapshot(NamedTuple):
@@ -94,7 +98,7 @@ class TopicCopy:
         self._view = ClusterView(bootstrap)
         self._admin = Admin(bootstrap)
 
-    async def run(self, partitions: int | None) -> CopyResult:
+    async def run(self, partitions: int | None, *, by_key: bool = False) -> CopyResult:
         """Copy. partitions: None for those of the source, or of an existing target. Raises ClientError."""
         if self._source == self._target:
             raise ClientError(f"{self._source} cannot be copied to itself: choose another name for the target")
@@ -110,7 +114,7 @@ class TopicCopy:
                 source = await self._snapshot(self._source)
                 is_created = await self._prepare_target(source.topic, partitions)
                 try:
-                    return await self._fill(source, is_created=is_created)
+                    return await self._fill(source, is_created=is_created, by_key=by_key)
                 except OttlaError as error:
                     raise ClientError(f"{error}. {advice}") from error
                 except asyncio.CancelledError:
@@ -185,17 +189,18 @@ class TopicCopy:
             )
         return False
 
-    async def _fill(self, source: _Snapshot, *, is_created: bool) -> CopyResult:
+    async def _fill(self, source: _Snapshot, *, is_created: bool, by_key: bool) -> CopyResult:
         now, settings = asyncio.get_running_loop().time, await self._settings(self._source)
         began_s, empty = now(), await self._snapshot(self._target)
         # The writers of a grown topic may have kept its original number of partitions, as a table does.
-        misplaced = dict.fromkeys((len(source.offsets), source.topic.original_partitions or len(source.offsets)), 0)
+        counts = {len(source.offsets), source.topic.original_partitions or len(source.offsets)}
+        misplaced, by_key = dict.fromkeys(counts, 0), by_key or counts != {len(empty.offsets)}
         async with Producer(self._bootstrap, compression=await self._codec(source)) as producer:
             await producer.partitions_for(self._target)
             sender = BulkSender(producer, self._target, self._on_slow)
             async with aclosing(self._merged(source)) as steps:
                 async for step in steps:
-                    await self._send(step, producer, sender, len(empty.offsets))
+                    await self._send(step, producer, sender, len(empty.offsets), by_key=by_key)
                     for count in misplaced:
                         misplaced[count] += sum(
                             partition_for_key(record.key, count) != partition
@@ -218,10 +223,16 @@ class TopicCopy:
             own = {key: value for key, value in source.topic.configs.items() if key in KEEPS_TIMESTAMPS}
             unset = [key for key in KEEPS_TIMESTAMPS if key not in own]
             await self._through_outages(lambda: self._admin.alter_topic_configs(self._target, set_=own, unset=unset))
-        return CopyResult(sender.count, len(ends), min(misplaced.values()), is_created)
+        return CopyResult(sender.count, len(ends), min(misplaced.values()), is_created, by_key)
 
     async def _send(
-        self, step: Sequence[tuple[int, Record]], producer: Producer, sender: BulkSender, partitions: int
+        self,
+        step: Sequence[tuple[int, Record]],
+        producer: Producer,
+        sender: BulkSender,
+        partitions: int,
+        *,
+        by_key: bool,
     ) -> None:
         for partition, record in step:
             headers: Sequence[Header]
@@ -231,9 +242,8 @@ class TopicCopy:
             if producer.stores_large_values:
                 value, headers = await producer.store_if_large(self._target, key, value, headers)
             # Records without a key keep the order of their partition.
-            sender.send(
-                sender.count + 1, key, value, partition % partitions if key is None else None, headers, timestamp_ms
-            )
+            place = None if by_key and key is not None else partition % partitions
+            sender.send(sender.count + 1, key, value, place, headers, timestamp_ms)
         await sender.wait_for_room()
 
     async def _fetch(self, partition: int, offset: int, max_bytes: int) -> tuple[bytes, int]:

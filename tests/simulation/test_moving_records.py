@@ -61,8 +61,8 @@ async def by_key(cluster, topic):
     return records
 
 
-async def copy(cluster, partitions=None, target=TARGET, on_progress=lambda _: None):
-    return await TopicCopy(addresses(cluster), SOURCE, target, on_progress, lambda _: None).run(partitions)
+async def copy(cluster, partitions=None, target=TARGET, on_progress=lambda _: None, **options):
+    return await TopicCopy(addresses(cluster), SOURCE, target, on_progress, lambda _: None).run(partitions, **options)
 
 
 async def chunks_of(*chunks):
@@ -73,7 +73,8 @@ async def chunks_of(*chunks):
 async def import_lines(cluster, chunks, *, keeps_partitions=False, **settings):
     async with ottla.Producer(addresses(cluster), **settings) as producer:
         await producer.partitions_for(TARGET)
-        return await LineProducer(producer, TARGET, RecordLines(TARGET, keeps_partitions).parse).send(chunks)
+        parse = RecordLines(TARGET, keeps_partitions).parse
+        return await LineProducer(producer, TARGET, parse, by_key=not keeps_partitions).send(chunks)
 
 
 @pytest.mark.parametrize("seed", seeds(20))
@@ -160,7 +161,7 @@ async def test_a_copy_is_exact_through_a_kill(victim, monkeypatch):
                 tasks.create_task(cluster.kill(victim))
             shares.append(share)
 
-        assert await copy(cluster, 7, on_progress=kill_midway) == (302, 7, 0, True)
+        assert await copy(cluster, 7, on_progress=kill_midway) == (302, 7, 0, True, True)
         assert sum(shares) == pytest.approx(1)
         assert await by_key(cluster, TARGET) == await by_key(cluster, SOURCE)
         source, target = await cluster.admin.topics([SOURCE, TARGET], catch_up=True)
@@ -172,12 +173,56 @@ async def test_a_copy_merges_a_misplaced_key_by_time_and_keeps_append_times():
         for number, partition in enumerate([2, 0, 1, 0]):
             await producer.send_and_wait(SOURCE, b"%d" % number, key=b"seat", partition=partition)
             await asyncio.sleep(1)
-        assert (await copy(cluster)).misplaced == 4 - [2, 0, 1, 0].count(partition_for_key(b"seat", 3))
+        assert (await copy(cluster, by_key=True)).misplaced == 4 - [2, 0, 1, 0].count(partition_for_key(b"seat", 3))
         copied = await shown(cluster, TARGET)
         assert [record.value for record in copied] == [b"0", b"1", b"2", b"3"]
         assert [r.timestamp_ms for r in copied] == sorted(r.timestamp_ms for r in await shown(cluster, SOURCE))
         (target,) = await cluster.admin.topics([TARGET], catch_up=True)
         assert target.configs["message.timestamp.type"] == "LogAppendTime"
+
+
+async def fill_by_another_partitioner(producer):
+    """Return the partitions by key."""
+    places = {b"user%d" % number: number % 3 for number in range(60)}
+    for key, partition in places.items():
+        await producer.send(SOURCE, b"old", key=key, partition=partition)
+    await producer.flush()
+    return places
+
+
+async def places_in_target(cluster):
+    return {record.key: record.partition for record in await shown(cluster, TARGET)}
+
+
+@pytest.mark.parametrize("case", ["same number", "existing target", "by key", "other number", "grown"])
+async def test_a_copy_keeps_the_partitions_if_it_can(case):
+    async with with_source() as (cluster, producer):
+        places = await fill_by_another_partitioner(producer)
+        count = 4 if case in ("other number", "grown") else 3
+        if case == "grown":
+            await cluster.admin.create_partitions(SOURCE, count, move_keys=True)
+        elif case == "existing target":
+            await cluster.admin.create_topic(TARGET, partitions=count)
+        result = await copy(cluster, count if case == "other number" else None, by_key=case == "by key")
+        assert result.misplaced
+        assert result.is_by_key == (case not in ("same number", "existing target"))
+        homes = {key: partition_for_key(key, count) for key in places}
+        assert await places_in_target(cluster) == (homes if result.is_by_key else places)
+
+
+@pytest.mark.parametrize("keeps_partitions", [False, True])
+async def test_an_import_says_if_it_moves_keys(keeps_partitions, capsys):
+    async with with_source() as (cluster, producer):
+        places = await fill_by_another_partitioner(producer)
+        await cluster.admin.create_topic(TARGET, partitions=3)
+        await shown(cluster, SOURCE, show=Printer(file := io.BytesIO(), "json").show)
+        await import_lines(cluster, chunks_of(file.getvalue().split(b"\n")), keeps_partitions=keeps_partitions)
+        moved, said = len((await places_in_target(cluster)).items() - places.items()), capsys.readouterr().err
+        if keeps_partitions:
+            assert (moved, said) == (0, "")
+        else:
+            assert f"placed {moved} records in another partition" in said
+            assert "--keep-partitions" in said
 
 
 async def test_a_copy_refuses_to_begin():

@@ -27,7 +27,7 @@ def require_original_partitions(image: MetadataImage, topic: str, known_partitio
         raise InvalidRequestError(
             f"{topic} has gained partitions ({found.original_partitions} at first, now {len(found.partitions)}), so a "
             "key's records may lie in two of them: "
-            f"move to a new topic with `{command_line('ottla topics copy {} NEW', topic)}`"
+            f"move to a new topic with `{command_line('ottla topics copy {} NEW --by-key', topic)}`"
             ", or let all readers and writers of the key name "
             "the partition that has its earlier records. If this is a retry, an earlier attempt may have been stored"
         )

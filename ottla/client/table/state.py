@@ -127,7 +127,7 @@ def misplaced_key(topic: str, key: bytes, found: list[int], partition_count: int
         "of partitioner=murmur2_random, or has written after partitions were added. Stop that producer. Then send the "
         f"right value with `producer.send(topic, value, key=key, partition={home})`, and after it the value None to "
         f"partition {others}. Or put all keys right in a new topic, with "
-        f"`{command_line('ottla topics copy {} NEW', topic)}`",
+        f"`{command_line('ottla topics copy {} NEW --by-key', topic)}`",
         key,
         found,
         home,

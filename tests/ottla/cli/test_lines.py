@@ -68,7 +68,7 @@ def test_a_tab_separates_and_an_empty_value_is_a_tombstone():
 def test_a_typed_line_needs_only_a_value_and_keeps_its_digits():
     parse = RecordLines("orders", keeps_partitions=False).parse
     assert parse(b' {"value": {"price": 1.10, "id": 12345678901234567890123}, "partition": 3} ') == JsonRecord(
-        "orders", b'{"price":1.10,"id":12345678901234567890123}'
+        "orders", b'{"price":1.10,"id":12345678901234567890123}', partition=3
     )
     assert parse(b" \t") is None
 
