@@ -1,5 +1,7 @@
 """Errors that only a broker returns."""
 
+from uuid import UUID
+
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 
@@ -26,9 +28,16 @@ class UnknownTopicOrPartitionError(OttlaError):
 
 
 class TopicRecreatedError(OttlaError):
-    """A writer has named a topic's id, and the topic with that name has another one."""
+    """A client has named a topic's id, and the topic with that name has another one."""
 
     code = ErrorCode.UNKNOWN_TOPIC_ID
+
+    @classmethod
+    def of(cls, topic: str, actual: UUID, named: str) -> TopicRecreatedError:
+        """Return the error for a request with the id `named`."""
+        return cls(
+            f"{topic} has the id {actual}, not {named[:40]!r}: it was deleted and recreated, so read its metadata again"
+        )
 
 
 class RetryLogClosedError(OttlaError):

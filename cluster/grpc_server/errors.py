@@ -108,6 +108,7 @@ _RETRIABLE_CODES = frozenset(
 )
 _MESSAGES = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such partition",
+    ErrorCode.UNKNOWN_TOPIC_ID: "the topic was deleted and created again: read the new one, and commit its offsets",
     ErrorCode.GROUP_AUTHORIZATION_FAILED: "no ACL allows this for the group",
     ErrorCode.OFFSET_METADATA_TOO_LARGE: "the offset's metadata is longer than offset.metadata.max.bytes",
     ErrorCode.MESSAGE_TOO_LARGE: "the group's state exceeds the maximum batch size",

@@ -28,9 +28,10 @@ from enum import Enum
 from functools import partial
 from itertools import compress, count
 from typing import NamedTuple
+from uuid import UUID
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.errors import UnknownLeaderEpochError
+from ottla.cluster.errors import TopicRecreatedError, UnknownLeaderEpochError
 from ottla.cluster.limits.send_budget import SMALL_BYTES, Reservation
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -73,6 +74,8 @@ class FetchPosition(NamedTuple):
     max_bytes: int
     subscription_id: int = 0
     """The client's own number, which is returned to it."""
+    topic_id: UUID | None = None
+    """The topic that the offset belongs to, if the client says so."""
 
 
 class Isolation(Enum):
@@ -170,6 +173,8 @@ class FetchService:
         """
         try:
             partition = self._find(caller, "Fetch", request.topic, request.partition)
+            if request.topic_id is not None and request.topic_id != partition.identity.topic_id:
+                raise TopicRecreatedError.of(request.topic, partition.identity.topic_id, str(request.topic_id))
             partition.check_epoch(request.leader_epoch)
             if not reader.any_replica:
                 partition.leader()

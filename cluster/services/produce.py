@@ -357,10 +357,7 @@ class ProduceService:
         check_not_internal(request.topic, caller)
         partition = self._partitions.find(caller, "Produce", request.topic, request.partition)
         if request.topic_id and request.topic_id != str(partition.identity.topic_id):
-            raise TopicRecreatedError(
-                f"{request.topic} has the id {partition.identity.topic_id}, not {request.topic_id[:40]!r}: it was "
-                "deleted and recreated, so read its metadata again"
-            )
+            raise TopicRecreatedError.of(request.topic, partition.identity.topic_id, request.topic_id)
         self._partitions.require_open(partition)
         partition.leader()
         return partition

@@ -37,6 +37,8 @@ ATTEMPT_TIMEOUT_S = 1.0
 FIRST_CONNECTION_S = 15.0
 """How long to wait for a connection if no node has answered. gRPC gives up sooner, unless a name server is slow."""
 TIMER_RESOLUTION_S = 0.001
+METADATA_LAG_S = 10.0
+"""A node that is further behind than this has lost its lease, and marks its responses as stale."""
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9090,127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093"
 """The default port of a node, then the ports of `ottla local up` and the compose file."""
@@ -66,6 +68,7 @@ class TopicView(msgspec.Struct):
     """The nodes that have any of its partitions. Only a client with a configuration collects them."""
     uses_object_store: bool = False
     has_retention: bool = False
+    known_since_s: float = 0.0
 
     @property
     def available(self) -> list[int]:
@@ -99,6 +102,8 @@ class ClusterView:
                     f"the bootstrap address {address!r} is invalid: use host:port, as in 127.0.0.1:9090"
                 )
         self.topics: dict[str, TopicView] = {}
+        self.topics_learned = 0
+        """It grows with each topic that is new in `topics`, or has a new id."""
         self.errors: dict[str, BrokerError] = {}
         self.addresses: dict[int, str] = {}
         self._channels: dict[str, grpc.aio.Channel] = {}
@@ -115,6 +120,11 @@ class ClusterView:
         if view is None or partition >= len(view.leaders):
             return Leader(-1, -1)
         return view.leaders[partition]
+
+    def topic_id(self, topic: str) -> str:
+        """Return the last known id of a topic; "" if it does not exist, or is not known yet."""
+        view = self.topics.get(topic)
+        return "" if view is None else view.topic_id
 
     def learn(self, topic: str, partition: int, hint: BrokerError) -> bool:
         """Apply a broker's hint about a new leader (KIP-951). Returns whether it was newer."""
@@ -369,14 +379,23 @@ class ClusterView:
         if self._uses_default_bootstrap and self.addresses:
             # The other default addresses may belong to another cluster.
             self._bootstrap.clear()
+        # A node that is behind does not yet know what other nodes have reported.
+        is_behind, now_s = response.metadata_offset < self._metadata_offset, asyncio.get_running_loop().time()
         for topic in response.topics:
             if topic.HasField("error"):
-                # A node that is behind does not yet know what other nodes have reported.
-                if response.metadata_offset >= self._metadata_offset:
+                if not is_behind:
                     self._apply_error(topic)
                 continue
+            view = self.topics.get(topic.name)
+            if view is None or view.topic_id != topic.topic_id:
+                # Readers start over at each new id, so a former one must not return. A lower offset that lasts
+                # belongs to a new cluster at the same addresses.
+                if view is not None and is_behind and (response.stale or now_s < view.known_since_s + METADATA_LAG_S):
+                    continue
+                view = self.topics[topic.name] = TopicView(topic.topic_id, known_since_s=now_s)
+                self.topics_learned += 1
             self.errors.pop(topic.name, None)
-            self._apply_topic(topic)
+            self._apply_topic(topic, view)
         self._metadata_offset = max(self._metadata_offset, response.metadata_offset)
 
     def _apply_error(self, topic: pb.Topic) -> None:
@@ -384,10 +403,7 @@ class ClusterView:
         if int(topic.error.code) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             self.topics.pop(topic.name, None)
 
-    def _apply_topic(self, topic: pb.Topic) -> None:
-        view = self.topics.get(topic.name)
-        if view is None or view.topic_id != topic.topic_id:
-            view = self.topics[topic.name] = TopicView(topic.topic_id)
+    def _apply_topic(self, topic: pb.Topic, view: TopicView) -> None:
         view.max_message_bytes = topic.max_message_bytes
         view.uses_object_store = topic.uses_object_store
         view.has_retention = topic.has_retention

@@ -5,7 +5,7 @@ import random
 import re
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Self, get_args
 
@@ -57,7 +57,8 @@ class Consumer:
         rebalance_timeout_ms: How long it may take to release revoked partitions; by default a little more than
             `max_poll_interval_ms`.
         metadata_max_age_ms: How often a subscription by pattern looks for new topics.
-        auto_offset_reset: Where to start without a committed position, or when it is no longer in the log.
+        auto_offset_reset: Where to start without a committed position, when it is no longer in the log, or when the
+            topic was deleted and created again.
         isolation_level: "read_uncommitted" also returns the records of open and aborted transactions.
         max_buffer_bytes: The maximum size of the buffered records of each broker.
         max_block_s: How long `start` waits for the cluster.
@@ -103,7 +104,7 @@ class Consumer:
             reset=auto_offset_reset,
             max_buffer_bytes=max_buffer_bytes,
             rng=rng,
-            committed=self._committed,
+            committed=None if group_id is None else self._committed,
             isolation_level=isolation_level,
             values=ValueStore(self._view.config) if resolve_claim_checks else None,
         )
@@ -412,7 +413,8 @@ class Consumer:
 
         Raises:
             NotMemberError: The consumer is not a member at the moment.
-            BrokerError: With UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH, other members may have the partitions.
+            BrokerError: With UNKNOWN_MEMBER_ID or STALE_MEMBER_EPOCH, other members may have the partitions. With
+                UNKNOWN_TOPIC_ID, a topic was created again; the offsets of the others are committed.
         """
         group = self._require_group()
         self._check()
@@ -441,10 +443,12 @@ class Consumer:
         return await self._require_group().committed([TopicPartition(*partition) for partition in partitions])
 
     async def _committed(
-        self, partitions: Collection[TopicPartition]
+        self, topic_ids: Mapping[TopicPartition, str]
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         # The reader retries. A longer wait would delay its other partitions.
-        return await self._require_group().committed(partitions, LOOK_UP_MAX_WAIT_S)
+        return await self._require_group().offsets.committed(
+            topic_ids, LOOK_UP_MAX_WAIT_S, require_stable=True, topic_ids=topic_ids
+        )
 
     # Reading.
 
@@ -489,6 +493,8 @@ class Consumer:
                 self._reader.arrived.clear()
                 if self._group is not None:
                     await self._group.step(loop.time())
+                if self._group is None or not self._group.subscribed:
+                    self._reader.move_to_new_topics()
                 # Check for errors first: if other partitions always have records, the error would never be raised.
                 self._reader.raise_error()
                 records = take()

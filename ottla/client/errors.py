@@ -221,7 +221,7 @@ class BufferFullError(ClientError):
 
 
 class NoOffsetError(ClientError):
-    """The group has no committed offset for a partition, and `auto_offset_reset` is "error"."""
+    """A partition has no committed offset, or its topic was created again, and `auto_offset_reset` is "error"."""
 
     code = ErrorCode.OFFSET_OUT_OF_RANGE
 

@@ -50,12 +50,14 @@ class GroupOffsets:
         max_wait_s: float,
         number: int = 0,
         producer: common_pb2.TransactionalProducer | None = None,
+        topic_ids: Mapping[TopicPartition, str] = {},
     ) -> bool:
         """Commit offsets durably.
 
         Args:
             number: The result of `next_commit_number`; by default a new one.
             producer: The offsets become part of its transaction.
+            topic_ids: The topics that the offsets belong to. A topic with another id refuses its offsets.
 
         Returns:
             False, without a commit, if a later number was already committed.
@@ -79,6 +81,7 @@ class GroupOffsets:
                     offset=offset.offset,
                     leader_epoch=offset.leader_epoch if offset.leader_epoch >= 0 else None,
                     metadata=offset.metadata,
+                    topic_id=topic_ids.get(topic_partition, ""),
                 )
                 for topic_partition, offset in offsets.items()
             ],
@@ -96,10 +99,16 @@ class GroupOffsets:
             return True
 
     async def committed(
-        self, partitions: Collection[TopicPartition] | None, max_wait_s: float, *, require_stable: bool = False
+        self,
+        partitions: Collection[TopicPartition] | None,
+        max_wait_s: float,
+        *,
+        require_stable: bool = False,
+        topic_ids: Mapping[TopicPartition, str] = {},
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """Return the committed offsets, None for partitions without one. `partitions` None: all of the group.
-        `require_stable`: wait for open transactions that have one of them. Raises BrokerError.
+        `require_stable`: wait for open transactions that have one of them. An offset that belongs to another topic than
+        the one in `topic_ids` is left out. Raises BrokerError.
         """
         request = pb.FetchOffsetsRequest(
             group_id=self._group_id,
@@ -123,6 +132,8 @@ class GroupOffsets:
             if offset.offset >= 0
             else None
             for offset in reply.offsets
+            if not offset.topic_id
+            or topic_ids.get(TopicPartition(offset.topic, offset.partition), offset.topic_id) == offset.topic_id
         }
 
 

@@ -9,8 +9,9 @@ import inspect
 import math
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import grpc.aio
 
@@ -71,6 +72,13 @@ class RebalanceListener(Protocol):
         """
 
 
+class OffsetsToCommit(NamedTuple):
+    """Offsets, with the ids of the topics that the consumer was reading when it chose them."""
+
+    offsets: Mapping[TopicPartition, OffsetAndMetadata]
+    topic_ids: Mapping[TopicPartition, str]
+
+
 class GroupSession:
     """A consumer's subscription: joins the group, applies assignments, and commits positions."""
 
@@ -93,7 +101,8 @@ class GroupSession:
         self._commit_every_s = auto_commit_interval_s
         self._max_age_s = metadata_max_age_s
         self._next_commit_s = 0.0
-        self._sent_offsets: dict[TopicPartition, int] = {}
+        self._sent_offsets: dict[TopicPartition, tuple[str, int]] = {}
+        """The last commits, each as a topic id and an offset."""
         self._pattern: re.Pattern[str] | None = None
         self._listener: Any = None
         self._subscribed = False
@@ -256,7 +265,7 @@ class GroupSession:
             return
         for partition in new:
             self._sent_offsets.pop(partition, None)
-        self._reader.assign(sorted(state.owned), "committed")
+        self._reader.assign(sorted(state.owned), "committed", state.topic_ids)
         await self._call_listener("on_assigned", new)
 
     async def _call_listener(self, what: str, partitions: Sequence[TopicPartition]) -> None:
@@ -277,33 +286,35 @@ class GroupSession:
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
         """Commit offsets. Raises the first BrokerError, NotMemberError, or NoBrokerError."""
-        await self._commit(offsets, COMMIT_MAX_WAIT_S, self.offsets.next_commit_number())
+        await self._commit(self._with_topic_ids(offsets), COMMIT_MAX_WAIT_S, self.offsets.next_commit_number())
 
-    async def committed(
-        self, partitions: Collection[TopicPartition], max_wait_s: float = COMMIT_MAX_WAIT_S
-    ) -> dict[TopicPartition, OffsetAndMetadata | None]:
+    def _with_topic_ids(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> OffsetsToCommit:
+        positions = self._reader.positions
+        return OffsetsToCommit(offsets, {each: positions[each].topic_id for each in offsets if each in positions})
+
+    async def committed(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """Return the committed offsets of partitions. Raises BrokerError, NoBrokerError."""
-        return await self.offsets.committed(partitions, max_wait_s, require_stable=True)
+        return await self.offsets.committed(partitions, COMMIT_MAX_WAIT_S, require_stable=True)
 
-    async def _commit(
-        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
-    ) -> None:
-        send = partial(self.offsets.commit, offsets, max_wait_s=max_wait_s, number=number)
+    async def _commit(self, commit: OffsetsToCommit, max_wait_s: float, number: int) -> None:
+        offsets, topic_ids = commit
+        send = partial(self.offsets.commit, offsets, max_wait_s=max_wait_s, number=number, topic_ids=topic_ids)
         if offsets and await self.commit_as_member(offsets, max_wait_s, send):
-            self.note_committed(offsets)
+            self.note_committed(commit)
 
-    def note_committed(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+    def note_committed(self, commit: OffsetsToCommit) -> None:
         """Remember that the group has these offsets."""
-        for topic_partition, committed in offsets.items():
-            self._sent_offsets[topic_partition] = committed.offset
-            self._reader.note_committed(topic_partition, committed.offset)
+        for topic_partition, committed in commit.offsets.items():
+            topic_id = commit.topic_ids.get(topic_partition, "")
+            self._sent_offsets[topic_partition] = topic_id, committed.offset
+            self._reader.note_committed(topic_partition, topic_id, committed.offset)
 
     @property
     def auto_commits(self) -> bool:
         """Whether polls commit positions."""
         return self._commit_every_s is not None
 
-    def offsets_for_transaction(self) -> dict[TopicPartition, OffsetAndMetadata]:
+    def offsets_for_transaction(self) -> OffsetsToCommit:
         """Return the changed positions. Raises ClientError unless they cover all records that the program has got."""
         uncommitted = self._reader.uncommitted
         if uncommitted.is_rewound:
@@ -333,6 +344,10 @@ class GroupSession:
                 return await send(who)
             except BrokerError as error:
                 if not self._subscribed:
+                    if error.code == ErrorCode.UNKNOWN_TOPIC_ID:
+                        # No fetch would tell a paused partition, so all later commits would fail, too.
+                        with suppress(ClientError):
+                            await self._view.refresh(())
                     raise
                 # The coordinator may have just moved this member to its next epoch. Offsets of partitions that were
                 # released since must not be committed: their new owner may have committed higher ones.
@@ -344,12 +359,15 @@ class GroupSession:
                     member.beat_now()
                     raise
 
-    def _uncommitted(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        return {
-            topic_partition: offset
-            for topic_partition, offset in self.positions().items()
-            if self._sent_offsets.get(topic_partition) != offset.offset
-        }
+    def _uncommitted(self) -> OffsetsToCommit:
+        positions = self._reader.positions
+        return self._with_topic_ids(
+            {
+                topic_partition: offset
+                for topic_partition, offset in self.positions().items()
+                if self._sent_offsets.get(topic_partition) != (positions[topic_partition].topic_id, offset.offset)
+            }
+        )
 
     @property
     def _may_commit(self) -> bool:
@@ -363,16 +381,14 @@ class GroupSession:
     def _commit_in_background(self, now_s: float) -> None:
         assert self._commit_every_s is not None
         self._next_commit_s = now_s + self._commit_every_s
-        offsets = self._uncommitted()
-        if offsets and self._may_commit:
-            work = self._try_commit(offsets, self._commit_every_s, self.offsets.next_commit_number())
+        commit = self._uncommitted()
+        if commit.offsets and self._may_commit:
+            work = self._try_commit(commit, self._commit_every_s, self.offsets.next_commit_number())
             self._background.spawn(work)
 
-    async def _try_commit(
-        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
-    ) -> None:
+    async def _try_commit(self, commit: OffsetsToCommit, max_wait_s: float, number: int) -> None:
         try:
-            await self._commit(offsets, max_wait_s, number)
+            await self._commit(commit, max_wait_s, number)
         except ClientError as error:
             # The next commit includes these offsets.
             self.membership.last_error = error

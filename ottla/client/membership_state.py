@@ -49,6 +49,8 @@ class MembershipState:
         self.member_id = ""
         self.epoch = JOINING
         self._assigned: frozenset[TopicPartition] = frozenset()
+        self.topic_ids: dict[str, str] = {}
+        """Those of the assigned topics; "" from a coordinator that does not tell them."""
         self._revoked: frozenset[TopicPartition] = frozenset()
         self._reported: frozenset[TopicPartition] = frozenset()
         self._reported_topics: Sequence[str] | None = None
@@ -107,6 +109,7 @@ class MembershipState:
         self._assigned = _partitions(response.assignment)
         # They stay revoked even if they are assigned again: the topic may have been deleted and recreated meanwhile.
         self._revoked |= self.owned - self._assigned
+        self.topic_ids = {topic.topic: topic.topic_id for topic in response.assignment}
         self._reported, self._reported_topics = _partitions(request.owned), tuple(request.topics)
 
     def fenced(self, request: pb.ConsumerGroupHeartbeatRequest) -> None:

@@ -30,6 +30,8 @@ class ReadPosition(msgspec.Struct):
     paused: bool = False
     refused_offset: int = -1
     """The offset that was outside the log, until the lookup has found where to continue."""
+    topic_id: str = ""
+    """The topic that the offsets belong to; "" until the first lookup or fetch. It never changes afterwards."""
 
     def end_subscription(self) -> None:
         """Accept no more data until there is a new subscription."""

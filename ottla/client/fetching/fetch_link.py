@@ -48,14 +48,22 @@ class FetchLink:
         self.heard_s = asyncio.get_running_loop().time()
         """When the stream was opened or got its last response, apart from keepalives."""
 
-    def subscribe(self, topic: str, partition: int, offset: int, leader_epoch: int, subscription_id: int) -> None:
+    def subscribe(
+        self, topic: str, partition: int, offset: int, leader_epoch: int, subscription_id: int, topic_id: str = ""
+    ) -> None:
         """Subscribe to a partition, or restart its subscription at another offset.
 
         Args:
             subscription_id: Returned with the data.
+            topic_id: A topic with another id refuses the subscription.
         """
         self._subscribe[topic, partition] = pb.FetchPartition(
-            topic=topic, partition=partition, offset=offset, leader_epoch=leader_epoch, subscription_id=subscription_id
+            topic=topic,
+            partition=partition,
+            offset=offset,
+            leader_epoch=leader_epoch,
+            subscription_id=subscription_id,
+            topic_id=topic_id,
         )
         self._wake.set()
 

@@ -1,11 +1,17 @@
-"""Fetches partitions from their current leaders, and buffers the records."""
+"""Fetches partitions from their current leaders, and buffers the records.
+
+An offset means something only in one topic, and a topic that is deleted and created again is another one. So each
+position has its topic's id, which goes with every fetch and commit. Nodes refuse another id. The position then stands
+still until a poll replaces it: a group revokes the partition and assigns the new one, and `move_to_new_topics` does the
+same without a group. Until then, all offsets that the program knows, seeks or commits belong to the old topic.
+"""
 
 import asyncio
 import logging
 import random
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Literal
 
 import grpc.aio
@@ -49,7 +55,8 @@ IDLE_S, IDLE_CHECK_S = 5.0, 1.0
 
 Reset = Literal["earliest", "latest", "error"]
 Start = Literal["earliest", "latest", "committed"] | int
-Committed = Callable[[Collection[TopicPartition]], Awaitable[Mapping[TopicPartition, OffsetAndMetadata | None]]]
+Committed = Callable[[Mapping[TopicPartition, str]], Awaitable[Mapping[TopicPartition, OffsetAndMetadata | None]]]
+"""Gets partitions with their topic ids. The result leaves out those that must be looked up again."""
 
 
 PartitionRecords = tuple[TopicPartition, Sequence[Record]]
@@ -62,7 +69,7 @@ class PartitionReader:
     """Fetches the assigned partitions, and sets `arrived` when there are records or errors.
 
     Args:
-        committed: Looks up a group's offsets.
+        committed: Looks up a group's offsets; None without a group.
         values: Downloads large values; None returns claim checks as they are.
     """
 
@@ -74,7 +81,7 @@ class PartitionReader:
         reset: Reset,
         max_buffer_bytes: int,
         rng: random.Random,
-        committed: Committed,
+        committed: Committed | None,
         isolation_level: IsolationLevel = "read_committed",
         values: ValueStore | None = None,
     ) -> None:
@@ -92,6 +99,8 @@ class PartitionReader:
         self._taking = threading.Lock()
         """Guards the chunks and `uncommitted`, because the blocking consumer iterates in the program's thread."""
         self._subscriptions = 0
+        self._topics_checked = 0
+        """The view's `topics_learned` at the last search for new ids."""
         self._storage_outage = Outage("records cannot be read")
         self._needs_subscription = asyncio.Event()
         self.positions: dict[TopicPartition, ReadPosition] = {}
@@ -101,27 +110,56 @@ class PartitionReader:
         """The pending errors: one about the position in each partition, and one about anything else."""
         self.last_error: Exception | None = None
 
-    def assign(self, partitions: Sequence[TopicPartition], start: Start) -> None:
-        """Fetch these partitions, and no others. New ones start at `start`."""
+    def assign(self, partitions: Sequence[TopicPartition], start: Start, topic_ids: Mapping[str, str] = {}) -> None:
+        """Fetch these partitions, and no others. New ones start at `start`, in the topics with these ids if given."""
         for gone in sorted(set(self.positions) - set(partitions)):
             self._unsubscribe(gone, self.positions.pop(gone))
             self._errors.pop(gone, None)
             self.uncommitted.note_unassigned(gone)
         for topic_partition in partitions:
             if topic_partition not in self.positions:
-                self.positions[topic_partition] = self._read_position(start)
+                self.positions[topic_partition] = self._read_position(start, topic_ids.get(topic_partition.topic, ""))
         self._needs_subscription.set()
 
     def seek(self, topic_partition: TopicPartition, start: Start) -> None:
         """Continue a partition at another position."""
-        position = self.assigned(topic_partition)
+        self._replace(topic_partition, self._read_position(start, self.assigned(topic_partition).topic_id))
+        self.uncommitted.is_rewound = False
+
+    def _replace(self, topic_partition: TopicPartition, new: ReadPosition) -> None:
+        position = self.positions[topic_partition]
         self._unsubscribe(topic_partition, position)
         self._errors.pop(topic_partition, None)
-        paused = position.paused
-        self.positions[topic_partition] = self._read_position(start)
-        self.positions[topic_partition].paused = paused
-        self.uncommitted.is_rewound = False
+        new.paused = position.paused
+        self.positions[topic_partition] = new
         self._needs_subscription.set()
+
+    def move_to_new_topics(self) -> None:
+        """Read the topics that were created again like new ones."""
+        if self._topics_checked == self._view.topics_learned:
+            return
+        self._topics_checked = self._view.topics_learned
+        outdated = [each for each, position in self.positions.items() if self._has_other_id(each.topic, position)]
+        for topic in dict.fromkeys(topic for topic, _ in outdated):
+            log.warning("%s was deleted and created again: the consumer reads it like a new topic", topic)
+        for topic_partition in outdated:
+            former, new = self.positions[topic_partition], ReadPosition(-1)
+            self._replace(topic_partition, new)
+            self.uncommitted.offsets.pop(topic_partition, None)
+            if former.next_offset < 0 and former.spec is not None:
+                new.spec = former.spec
+            elif self._committed is not None:
+                new.committed = True
+            else:
+                self._start_without_offset(topic_partition, new, "the topic was deleted and created again")
+
+    def _has_other_id(self, topic: str, position: ReadPosition) -> bool:
+        return bool(position.topic_id) and self._view.topic_id(topic) not in ("", position.topic_id)
+
+    def _is_in_known_topic(self, topic: str, position: ReadPosition) -> bool:
+        """Return whether the view describes the position's topic. A new position gets its topic id here."""
+        position.topic_id = position.topic_id or self._view.topic_id(topic)
+        return topic in self._view.topics and not self._has_other_id(topic, position)
 
     def rewind(self, *, to_committed: bool = False) -> None:
         """Return the uncommitted records again.
@@ -159,8 +197,7 @@ class PartitionReader:
         """Return received records, in order within each partition."""
         consumer_records: list[ConsumerRecord] = []
         for (topic, partition), records in self.take_partitions(max_records):
-            view = self._view.topics.get(topic)
-            topic_id = "" if view is None else view.topic_id
+            topic_id = self.positions[TopicPartition(topic, partition)].topic_id
             consumer_records += [_new(ConsumerRecord, (topic, partition, *record, topic_id)) for record in records]
         return consumer_records
 
@@ -213,10 +250,11 @@ class PartitionReader:
                 self._keep_paused(paused)
         return by_partition
 
-    def note_committed(self, topic_partition: TopicPartition, offset: int) -> None:
+    def note_committed(self, topic_partition: TopicPartition, topic_id: str, offset: int) -> None:
         """Remember that the group has this offset."""
-        with self._taking:
-            self.uncommitted.note_committed(topic_partition, offset)
+        if (position := self.positions.get(topic_partition)) is not None and topic_id in ("", position.topic_id):
+            with self._taking:
+                self.uncommitted.note_committed(topic_partition, offset)
 
     def _take(self, chunk: Chunk, position: ReadPosition, max_records: int) -> list[Record]:
         if records := chunk.take(position, max_records):
@@ -342,12 +380,12 @@ class PartitionReader:
                 self._needs_subscription.set()
 
     @staticmethod
-    def _read_position(start: Start) -> ReadPosition:
+    def _read_position(start: Start, topic_id: str) -> ReadPosition:
         if isinstance(start, int):
-            return ReadPosition(start)
+            return ReadPosition(start, topic_id=topic_id)
         if start == "committed":
-            return ReadPosition(-1, committed=True)
-        return ReadPosition(-1, OffsetSpec(start))
+            return ReadPosition(-1, committed=True, topic_id=topic_id)
+        return ReadPosition(-1, OffsetSpec(start), topic_id=topic_id)
 
     def _consumed(self, chunk: Chunk) -> None:
         chunk.link.give_back(chunk.size)
@@ -384,6 +422,9 @@ class PartitionReader:
                 return
             position.refused_offset = position.next_offset
             position.next_offset, position.spec = -1, OffsetSpec(self._reset)
+        elif error.code == ErrorCode.UNKNOWN_TOPIC_ID:
+            # Only the metadata tells whether the position is outdated, or this node is behind.
+            self.last_error = error
         elif not error.retriable:
             self.fail(error)
         elif error.code == ErrorCode.KAFKA_STORAGE_ERROR:
@@ -414,7 +455,9 @@ class PartitionReader:
         unknown = {
             topic_partition: position
             for topic_partition in lost
-            if (position := self.positions.get(topic_partition)) is not None and position.next_offset < 0
+            if (position := self.positions.get(topic_partition)) is not None
+            and position.next_offset < 0
+            and self._is_in_known_topic(topic_partition.topic, position)
         }
         try:
             await self._look_up_committed(
@@ -441,23 +484,28 @@ class PartitionReader:
             position.refused_offset = -1
 
     async def _look_up_committed(self, unknown: Mapping[TopicPartition, ReadPosition]) -> None:
-        if not unknown:
+        if not unknown or self._committed is None:
             return
-        for topic_partition, committed in (await self._committed(unknown)).items():
+        topic_ids = {topic_partition: position.topic_id for topic_partition, position in unknown.items()}
+        for topic_partition, committed in (await self._committed(topic_ids)).items():
             position = unknown[topic_partition]
             position.committed = False
             if committed is not None:
                 position.next_offset = committed.offset
-            elif self._reset != "error":
-                position.spec = OffsetSpec(self._reset)
-            elif self.positions.get(topic_partition) is position:
-                self.fail(
-                    NoOffsetError(
-                        f"the group has no committed offset for {topic_partition.topic}-{topic_partition.partition}, "
-                        "auto_offset_reset is 'error': call seek, commit an offset, or use 'earliest' or 'latest'"
-                    ),
-                    topic_partition,
-                )
+            else:
+                self._start_without_offset(topic_partition, position, "the group has no committed offset")
+
+    def _start_without_offset(self, topic_partition: TopicPartition, position: ReadPosition, reason: str) -> None:
+        if self._reset != "error":
+            position.spec = OffsetSpec(self._reset)
+        elif self.positions.get(topic_partition) is position:
+            self.fail(
+                NoOffsetError(
+                    f"{topic_partition.topic}-{topic_partition.partition} has no position, because {reason}, and "
+                    "auto_offset_reset is 'error': call seek, or use 'earliest' or 'latest'"
+                ),
+                topic_partition,
+            )
 
     def _subscribe(self, topic_partition: TopicPartition) -> None:
         position = self.positions.get(topic_partition)
@@ -469,6 +517,10 @@ class PartitionReader:
         refusal = self._view.errors.get(topic_partition.topic)
         if refusal is not None and refusal.code in DENIALS:
             self.fail(refusal)
+        if not self._is_in_known_topic(topic_partition.topic, position):
+            self._needs_subscription.set()
+            self.arrived.set()
+            return
         leader = self._view.leader(*topic_partition)
         if leader.node_id < 0 or position.next_offset < 0 or leader.node_id not in self._view.addresses:
             self._needs_subscription.set()
@@ -487,7 +539,7 @@ class PartitionReader:
             self._links[leader.node_id] = link
             self._background.spawn(link.run_fetch_stream())
         self._subscriptions += 1
-        link.subscribe(*topic_partition, position.next_offset, leader.epoch, self._subscriptions)
+        link.subscribe(*topic_partition, position.next_offset, leader.epoch, self._subscriptions, position.topic_id)
         position.link, position.subscription_id = link, self._subscriptions
         if self._chunks:
             # Paused partitions may fill the buffer of this broker. The next poll drops their records.
@@ -498,5 +550,5 @@ def _warn_of_reset(topic_partition: TopicPartition, refused: int, new: int) -> N
     if new > refused:
         reason = f"a retention or a trim has deleted it, so up to {counted(new - refused, 'record')} will never be read"
     else:
-        reason = "it is outside the log: the topic was created again, or has lost its end"
+        reason = "it is beyond the end of the log"
     log.warning("%s-%d continues at offset %d instead of %d: %s", *topic_partition, new, refused, reason)

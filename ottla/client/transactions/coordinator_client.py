@@ -1,7 +1,6 @@
 """The requests of a transactional producer to coordinators."""
 
 import random
-from collections.abc import Mapping
 from functools import partial
 
 import grpc.aio
@@ -10,8 +9,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import ClientError, UnknownCommitError
 from ottla.client.group_offsets import COMMIT_ATTEMPT_S, GroupOffsets
-from ottla.client.group_session import GroupSession
-from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.client.group_session import GroupSession, OffsetsToCommit
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2, log_pb2_grpc
 from ottla.v1 import log_pb2 as pb
@@ -56,13 +54,20 @@ class TransactionCoordinatorClient:
         response = await self._link.call_on_channel(attempt, lambda _: None, COMMIT_ATTEMPT_S, self._max_wait_s)
         self.producer.producer_id, self.producer.producer_epoch = response.producer_id, response.producer_epoch
 
-    async def add_offsets(self, group: GroupSession, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+    async def add_offsets(self, group: GroupSession, commit: OffsetsToCommit) -> None:
         """Add a member's offsets to the transaction. The group refuses them if it has removed the member (KIP-447)."""
         group_id = group.membership.settings.group_id
         if group_id not in self._groups:
             # The consumer's connection may have another user, or lead to another cluster.
             self._groups[group_id] = GroupOffsets(CoordinatorLink(self._view, group_id, self._rng), group_id)
-        send = partial(self._groups[group_id].commit, offsets, max_wait_s=self._max_wait_s, producer=self.producer)
+        offsets, topic_ids = commit
+        send = partial(
+            self._groups[group_id].commit,
+            offsets,
+            max_wait_s=self._max_wait_s,
+            producer=self.producer,
+            topic_ids=topic_ids,
+        )
         await group.commit_as_member(offsets, self._max_wait_s, send)
 
     async def end_transaction(self, *, commit: bool) -> None:

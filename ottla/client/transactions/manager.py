@@ -5,7 +5,6 @@ abort need not wait for the batches in flight.
 """
 
 import asyncio
-from collections.abc import Mapping
 from contextlib import suppress
 from enum import Enum, auto
 
@@ -16,8 +15,7 @@ from ottla.client.errors import (
     TransactionAbortedError,
     UnknownCommitError,
 )
-from ottla.client.group_session import GroupSession
-from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.client.group_session import GroupSession, OffsetsToCommit
 from ottla.client.sender import Sender
 from ottla.client.transactions.coordinator_client import REFUSALS, TransactionCoordinatorClient
 from ottla.errors import ErrorCode
@@ -34,6 +32,7 @@ _CURED_BY_ABORT = (
     ErrorCode.UNKNOWN_MEMBER_ID,
     ErrorCode.ILLEGAL_GENERATION,
     ErrorCode.STALE_MEMBER_EPOCH,
+    ErrorCode.UNKNOWN_TOPIC_ID,
 )
 """A transaction that has timed out looks fenced, too. Only the response to the abort tells the difference."""
 
@@ -108,17 +107,17 @@ class TransactionManager:
             raise
 
     async def _commit(self, group: GroupSession | None) -> None:
-        offsets: Mapping[TopicPartition, OffsetAndMetadata] = {}
-        if group is not None and (offsets := group.offsets_for_transaction()):
+        commit = OffsetsToCommit({}, {}) if group is None else group.offsets_for_transaction()
+        if group is not None and commit.offsets:
             self._state = _CoordinatorState.ONGOING
-            await self.coordinator.add_offsets(group, offsets)
+            await self.coordinator.add_offsets(group, commit)
         await self._sender.flush_transaction()
         if self._state is _CoordinatorState.ONGOING:
             self._state = _CoordinatorState.COMMIT_REQUESTED
             await self.coordinator.end_transaction(commit=True)
             self._state = _CoordinatorState.EMPTY
         if group is not None:
-            group.note_committed(offsets)
+            group.note_committed(commit)
 
     async def _resolve_commit(self, group: GroupSession | None, error: UnknownCommitError) -> None:
         """Raise the outcome of a commit that had no clear response. An accepted abort proves that it has no effect."""

@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla.client.cluster_view import DEFAULT_BOOTSTRAP, ClusterView
+from ottla.client.cluster_view import DEFAULT_BOOTSTRAP, METADATA_LAG_S, ClusterView
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX, check_entries
 from ottla.v1 import admin_pb2 as pb
 
@@ -65,7 +65,7 @@ def met(bootstrap: str | None) -> list[str]:
     return view.known_addresses
 
 
-def test_the_default_is_the_first_local_cluster_that_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_default_is_the_first_local_cluster_that_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     """The view then stays with that cluster, because the other default addresses may belong to another one."""
     monkeypatch.delenv("OTTLA_BOOTSTRAP", raising=False)
     assert ClusterView(None).known_addresses == DEFAULT_BOOTSTRAP.split(",")
@@ -94,3 +94,18 @@ def test_metadata_requests_for_many_topics_stay_within_the_node_limit(monkeypatc
 
     monkeypatch.setattr(ClusterView, "call", ask)
     asyncio.run(run())
+
+
+@pytest.mark.virtual_time
+async def test_a_node_that_is_behind_does_not_bring_back_a_former_topic_id() -> None:
+    view = ClusterView("127.0.0.1:1")
+
+    def hear(topic_id: str, offset: int, *, stale: bool = False) -> str:
+        topics = [pb.Topic(name="t", topic_id=topic_id)]
+        view._apply_metadata(pb.GetMetadataResponse(topics=topics, metadata_offset=offset, stale=stale))
+        return view.topic_id("t")
+
+    assert [hear("old", 10), hear("new", 20), hear("old", 15)] == ["old", "new", "new"]
+    await asyncio.sleep(METADATA_LAG_S + 1)
+    assert hear("old", 15, stale=True) == "new"
+    assert hear("of a new cluster", 5) == "of a new cluster"

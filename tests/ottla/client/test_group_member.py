@@ -3,12 +3,12 @@
 import asyncio
 import random
 from collections.abc import Coroutine, Sequence
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from ottla.client.errors import BrokerError
+from ottla.client.fetching.chunk import ReadPosition
 from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import CommitAs
@@ -47,7 +47,7 @@ class Coordinator:
         self.arrived = asyncio.Event()
         self.positions: dict[TopicPartition, Any] = {}
         self.uncommitted = UncommittedRecords()
-        self.note_committed = self.uncommitted.note_committed
+        self.note_committed = lambda partition, _topic_id, offset: self.uncommitted.note_committed(partition, offset)
         stand_in: Any = self
         self.member = GroupMembership(SETTINGS, stand_in, random.Random(1), self.arrived.set)
         self.member.polling = True
@@ -76,8 +76,8 @@ class Coordinator:
         """Record that the open watch call was ended."""
         self.is_watching = False
 
-    def assign(self, partitions: Sequence[TopicPartition], _start: str) -> None:
-        self.positions = {each: SimpleNamespace(next_offset=20) for each in partitions}
+    def assign(self, partitions: Sequence[TopicPartition], _start: str, _topic_ids: object = None) -> None:
+        self.positions = {each: ReadPosition(20) for each in partitions}
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         work.close()
@@ -85,7 +85,7 @@ class Coordinator:
     def next_commit_number(self) -> int:
         return 1
 
-    async def commit(self, offsets: dict[TopicPartition, OffsetAndMetadata], who: CommitAs, **_limits: float) -> bool:
+    async def commit(self, offsets: dict[TopicPartition, OffsetAndMetadata], who: CommitAs, **_options: Any) -> bool:
         if who.epoch != self.epoch:
             raise _refusal(ErrorCode.STALE_MEMBER_EPOCH)
         self.committed.append((who.epoch, offsets[WHERE].offset))

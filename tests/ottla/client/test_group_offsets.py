@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from ottla.client.coordinator_link import CoordinatorLink
+from ottla.client.fetching.chunk import ReadPosition
 from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.group_session import GroupSession
@@ -70,9 +71,9 @@ class Program:
     def __init__(self) -> None:
         self.coordinator = Coordinator()
         self.coordinator.may_answer.set()
-        self.positions = {TopicPartition(topic, 0): SimpleNamespace(next_offset=10) for topic in ("a", "b")}
+        self.positions = {TopicPartition(topic, 0): ReadPosition(10) for topic in ("a", "b")}
         self.uncommitted = UncommittedRecords()
-        self.note_committed = self.uncommitted.note_committed
+        self.note_committed = lambda partition, _topic_id, offset: self.uncommitted.note_committed(partition, offset)
         self.spawned: list[Coroutine[Any, Any, None]] = []
         membership: Any = SimpleNamespace(
             take_refusal=lambda: None, state=None, settings=SimpleNamespace(instance_id=None)

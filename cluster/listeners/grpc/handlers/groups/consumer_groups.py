@@ -66,7 +66,7 @@ def heartbeat_response(
         for assigned in kafka_response.assignment.topic_partitions:
             topic = None if assigned.topic_id is None else image.topics_by_id.get(assigned.topic_id)
             if topic is not None:
-                response.assignment.add(topic=topic.name, partitions=assigned.partitions)
+                response.assignment.add(topic=topic.name, partitions=assigned.partitions, topic_id=str(topic.topic_id))
     return response
 
 

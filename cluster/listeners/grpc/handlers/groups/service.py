@@ -21,6 +21,7 @@ from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.listeners.grpc.handlers.groups.share_groups import fetch_start_offsets, reset_start_offsets
 from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
+from ottla.cluster.listeners.grpc.handlers.topic_ids import optional_topic_id
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable
 from ottla.cluster.shares.groups import ShareGroupService
@@ -238,11 +239,11 @@ def _instance(message: pb.CommitOffsetsRequest | pb.LeavingMember) -> str | None
 
 
 async def _to_commit(offsets: Iterable[pb.OffsetToCommit]) -> tuple[OffsetCommitRequestTopic, ...]:
-    topics: dict[str, list[OffsetCommitRequestPartition]] = {}
+    topics: dict[tuple[str, str], list[OffsetCommitRequestPartition]] = {}
     yield_budget = YieldBudget()
     for offset in offsets:
         await yield_budget.pause()
-        topics.setdefault(offset.topic, []).append(
+        topics.setdefault((offset.topic, offset.topic_id), []).append(
             OffsetCommitRequestPartition(
                 partition_index=offset.partition,
                 committed_offset=offset.offset,
@@ -251,7 +252,8 @@ async def _to_commit(offsets: Iterable[pb.OffsetToCommit]) -> tuple[OffsetCommit
             )
         )
     return tuple(
-        OffsetCommitRequestTopic(name=name, partitions=tuple(partitions)) for name, partitions in topics.items()
+        OffsetCommitRequestTopic(name=name, topic_id=optional_topic_id(topic_id), partitions=tuple(partitions))
+        for (name, topic_id), partitions in topics.items()
     )
 
 
@@ -280,4 +282,5 @@ def _committed(entry: tuple[OffsetPartition, CommittedOffset]) -> pb.CommittedOf
         leader_epoch=position.leader_epoch,
         metadata=position.metadata,
         commit_timestamp_ms=position.committed_wall_ms,
+        topic_id=str(position.topic_id or ""),
     )

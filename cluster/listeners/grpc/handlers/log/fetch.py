@@ -7,6 +7,7 @@ from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.handlers.plain_records import PlainRecords, ResponseBudget
+from ottla.cluster.listeners.grpc.handlers.topic_ids import optional_topic_id
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService, Isolation
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -160,4 +161,5 @@ def fetch_from(message: pb.FetchPartition) -> FetchPosition:
         message.leader_epoch if message.HasField("leader_epoch") else -1,
         message.max_bytes or DEFAULT_PARTITION_BYTES,
         message.subscription_id,
+        optional_topic_id(message.topic_id),
     )
