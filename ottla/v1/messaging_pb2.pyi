@@ -395,7 +395,7 @@ class ReadRequest(_message.Message):
     key_text: _builtins.str
     """An alternative to key, for text."""
     stop_when_caught_up: _builtins.bool
-    """Read only the records that exist when the call begins. The call ends successfully after caught_up."""
+    """End the call successfully after caught_up. Newer records come only if compaction has passed them meanwhile."""
     text: _builtins.bool
     """Use key_text and value_text instead of bytes. Headers get value_text besides value."""
     max_response_bytes: _builtins.int
@@ -495,7 +495,8 @@ class ReadResponse(_message.Message):
     """The position after this response: opaque text of at most 4,096 characters, which is safe in a URL."""
     caught_up: _builtins.bool
     """Set once in each call. Together with this response, you have all records that were committed when the call began.
-    A transaction that was open then delays it.
+    If compaction has removed one since, you have the later record of its key. A transaction that was open then delays
+    it.
     """
     original_partitions: _builtins.int
     """Together with caught_up: the topic's number of partitions before it gained any."""

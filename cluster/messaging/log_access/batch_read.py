@@ -29,6 +29,8 @@ class BatchRead:
         self._due = Due()
         self.high_watermark = -1
         """As last seen while the read found no records. If it is above the offset, an open transaction holds them."""
+        self.superseding_offset = 0
+        """The batches may lack records that compaction has removed in favour of later ones before this offset."""
 
     async def fetch_batches(self, timeout_s: float = MAX_WAIT_S) -> Fetched:
         """Return the batches, the offset after them, and the last stable offset. Raises the leader's errors.
@@ -44,11 +46,13 @@ class BatchRead:
             if fetched.error is not None or not self._continues():
                 break
             if len(fetched.batches) or not query.wait_ms:
+                self.superseding_offset = replica.log.state.superseding_end.end_offset
                 return fetched
             self.high_watermark = fetched.high_watermark if fetched.last_stable_offset == query.offset else -1
             await self._wait_for_records(replica)
         reply = await self._node.leaders.call(query, timeout_s)
         self.high_watermark = reply.high_watermark if reply.end == query.offset else -1
+        self.superseding_offset = reply.superseding_offset
         return Fetched(
             query.topic,
             query.partition,

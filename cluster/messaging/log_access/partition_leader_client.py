@@ -83,6 +83,8 @@ class LeaderAnswer(msgspec.Struct, frozen=True):
     """For a `ReadStart`, the leader epoch of the record before `start`."""
     high_watermark: int = -1
     """For `ReadBatches`."""
+    superseding_offset: int = 0
+    """For `ReadBatches` with a continuation: records may be missing because of later ones before this offset."""
 
 
 LeaderQuery = ReadBatches | GetOffsetRange | DeleteRecordsBefore
@@ -172,15 +174,18 @@ class PartitionLeaderClient:
             # The node that delivers the records counts them.
             counted=False,
         )
+        superseding_offset = 0
         if query.continuation is not None:
             # The log may have changed while the fetch waited.
-            await self.require_continuity(query.topic, query.partition, query.offset, query.continuation)
+            partition = await self.require_continuity(query.topic, query.partition, query.offset, query.continuation)
+            superseding_offset = partition.log.state.superseding_end.end_offset
         _check(fetched.error)
         return LeaderAnswer(
             bytes(fetched.batches),
             fetched.next_offset,
             end=fetched.last_stable_offset,
             high_watermark=fetched.high_watermark,
+            superseding_offset=superseding_offset,
         )
 
     async def require_continuity(self, topic: str, index: int, offset: int, continuation: Continuation) -> Partition:

@@ -14,6 +14,9 @@ exception is a deleted record that the client wants to skip, and `skipped_partit
 A tombstone that compaction has removed is such a record, too, but only its time can tell: see `sync_times`. So each
 read also says how long ago the reader was at the end. Waits are shared and say nothing, so a partition waits only if
 it has just been at its end, or if its read has failed.
+
+Compaction may also remove a record that was there when the call began, in favour of a later one. A reader that stopped
+at the original end would have neither. So the end moves behind all records that may have replaced unread ones.
 """
 
 import asyncio
@@ -182,7 +185,7 @@ class TopicReader:
         del self._ready[partition]
         if (shared := self._shared) is not None and shared.partition == partition:
             self._shared = None
-            if shared.size <= max_bytes and not self._stops_at_end:
+            if shared.size <= max_bytes and partition not in self._end_offsets:
                 self._failed.discard(partition)
                 self.batches = copy.copy(shared)
                 return
@@ -192,9 +195,9 @@ class TopicReader:
                 f"the offsets {loss.start_offset} to {loss.end_offset - 1} of {query.topic}-{partition} are lost in "
                 "the object store: see `ottla backup status`"
             )
-        asked_ms = self._node.clock.wall_ms()
+        asked_ms, read = self._node.clock.wall_ms(), BatchRead(self._node, query)
         try:
-            fetched = await BatchRead(self._node, query).fetch_batches(ATTEMPT_S)
+            fetched = await read.fetch_batches(ATTEMPT_S)
         except OttlaError as error:
             if self._may_skip(error.code):
                 await self._skip_deleted(partition)
@@ -207,6 +210,10 @@ class TopicReader:
             self._wait_for_records(partition)
             return
         self._failed.discard(partition)
+        if partition in self._end_offsets:
+            # After an unclean election, the log may end before its superseding records.
+            superseding_offset = min(read.superseding_offset, fetched.last_stable_offset)
+            self._end_offsets[partition] = max(self._end_offsets[partition], superseding_offset)
         self._times.note_end(partition, fetched.last_stable_offset, asked_ms)
         is_held = fetched.last_stable_offset < fetched.high_watermark
         self._held_offsets[partition] = fetched.last_stable_offset if is_held else -1
