@@ -47,7 +47,7 @@ class Table(Mapping[bytes, bytes]):
 
     @property
     def is_stale(self) -> bool:
-        """Whether the table has not caught up since it lost its connection, or an open transaction holds it back."""
+        """Whether the values may be out of date; see `ottla.Table.is_stale`."""
         return self._client.is_stale
 
     def __getitem__(self, key: bytes) -> bytes:

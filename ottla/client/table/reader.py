@@ -1,7 +1,8 @@
 """Keeps the values of a table current with Read, through failures of nodes.
 
 One call of Read is open at a time, and each continues at the cursor of the one before. Only a call's `caught_up` proves
-that the values are current, as of the start of that call. So a refresh begins a new call.
+that the values are current, as of the start of that call. So a refresh begins a new call. So does a pause of the
+program: responses may have piled up meanwhile, and nothing in them says how old they are.
 
 If the cursor is out of range, the reader fills a new state from the beginning of the topic. A state must never be
 visible before it has caught up.
@@ -32,8 +33,9 @@ from ottla.client.errors import (
     raise_error,
 )
 from ottla.client.table.holds import Holds
-from ottla.client.table.state import Retention, TableState
+from ottla.client.table.state import Retention, TableState, undeleted_key
 from ottla.client.table.watcher import Watcher
+from ottla.common.clock import wall_ms
 from ottla.common.commands import command_line
 from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
@@ -76,11 +78,31 @@ class TableReader:
         self._retention = Retention()
         self._backoff_s = 0.0
         self._silence_s = SILENCE_S
+        self._active_ms = wall_ms()
+        """When the last call began or had a response. The wall clock also runs while the machine sleeps."""
         self._calls = 0
         self._caught_up_call = 0
         """The number of the last call that has caught up."""
         self._is_refresh_wanted = False
+        self._undeleted_keys = 0
         self._changed = asyncio.Event()
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the values may be more than a few seconds old. Any thread may ask, also before the reader wakes."""
+        # In this order, because `_note_activity` sets the problem before the time.
+        return self._is_overdue or self.problem is not None or self.holds.longest is not None
+
+    @property
+    def _is_overdue(self) -> bool:
+        return wall_ms() - self._active_ms > 1000 * self._silence_s
+
+    def _note_activity(self) -> bool:
+        """Return whether the reader was paused, which makes the values stale until a new call has caught up."""
+        if was_paused := self._is_overdue:
+            self.problem = self.problem or ClientError("it is still catching up after a pause of the program")
+        self._active_ms = wall_ms()
+        return was_paused
 
     def check(self) -> None:
         """Raise the error that has ended the table, if any. Any thread may call this."""
@@ -211,12 +233,16 @@ class TableReader:
         stream = None
         try:
             stub: Any = MessagingServiceStub(await self._view.connected_channel(address))
+            self._note_activity()
             stream = stub.Read(request)
             while True:
                 response = await self._next_response(stream, address)
+                if self._note_activity():
+                    return
                 if not has_responded and self.problem is not None:
                     # Only now is it certain that the topic exists. Its settings may have changed during an outage.
                     await self._describe_retention()
+                    self._note_activity()
                 has_responded, self._backoff_s = True, 0.0
                 self._apply(response)
         except (grpc.aio.AioRpcError, NoBrokerError) as cause:
@@ -244,8 +270,6 @@ class TableReader:
             response = None
         if not isinstance(response, pb.ReadResponse):
             raise NoBrokerError(f"{address} has ended the stream")
-        if response.caught_up:
-            self._silence_s = SILENCE_S
         return response
 
     def _apply(self, response: pb.ReadResponse) -> None:
@@ -257,9 +281,20 @@ class TableReader:
             if self._filling is not self.state:
                 self._filling.note_differences(self.state, list(self.watchers))
             self.state, self.problem, self._caught_up_call = self._filling, None, self._calls
+            self._silence_s = SILENCE_S
         elif isinstance(self.problem, NoBrokerError):
             self.problem = ClientError("it is still catching up")
+        if self._caught_up_call == self._calls:
+            self._warn_of_undeleted_keys()
         self._notify()
+
+    def _warn_of_undeleted_keys(self) -> None:
+        """Warn of the 1st, the 10th, the 100th and so on."""
+        for key, partition in self.state.take_undeleted_keys():
+            self._undeleted_keys += 1
+            if str(self._undeleted_keys).rstrip("0") == "1":
+                found = self.state.partitions_of(key)
+                log.warning("%s", undeleted_key(self._topic, key, partition, found, self._undeleted_keys))
 
 
 def error_of_call(address: str, error: grpc.aio.AioRpcError) -> ClientError:

@@ -19,6 +19,8 @@ from ottla.v1 import messaging_pb2 as pb
 MIN_DELETE_RETENTION_MS = 1000
 """A table must catch up within `delete.retention.ms`. With less, it would do little else than rebuild."""
 TIMED_CURSOR_VERSION = 3
+UNUSED_TOMBSTONES_MAX = 100_000
+"""How many are remembered while a table catches up, in case another partition still brings a value of their keys."""
 
 
 @dataclass
@@ -51,6 +53,8 @@ class TableState:
     """The offset of the last record that was applied, by partition."""
     updates: dict[bytes, Update] = field(default_factory=dict)
     """By key. `apply` tells them about their key's records."""
+    unused_tombstones: dict[bytes, int] = field(default_factory=dict)
+    """The partitions of the tombstones that have found no value there, by key."""
 
     def apply(self, topic: str, response: pb.ReadResponse, watchers: Sequence[Watcher] = ()) -> None:
         """Apply a response of Read. Raises UnreadableRecordsError for a batch whose keys are unknown, and
@@ -81,18 +85,20 @@ class TableState:
         self.original_partitions = response.original_partitions or self.original_partitions
 
     def _put(self, key: bytes, partition: int, value: bytes | None) -> None:
-        if key in self.split or self.partitions.get(key, partition) != partition:
+        if value is None and partition not in self.partitions_of(key):
+            if key in self.values or len(self.unused_tombstones) < UNUSED_TOMBSTONES_MAX:
+                self.unused_tombstones[key] = partition
+        elif key in self.split or self.partitions.get(key, partition) != partition:
             self._put_beside_others(key, partition, value)
         elif value is None:
-            self.values.pop(key, None)
-            self.partitions.pop(key, None)
+            del self.values[key], self.partitions[key]
         else:
             self.values[key], self.partitions[key] = value, partition
 
     def _put_beside_others(self, key: bytes, partition: int, value: bytes | None) -> None:
         values = dict(self.split.get(key) or {self.partitions[key]: self.values[key]})
         if value is None:
-            values.pop(partition, None)
+            del values[partition]
         else:
             values[partition] = value
         if len(values) > 1:
@@ -100,6 +106,15 @@ class TableState:
         else:
             self.partitions[key], self.values[key] = values.popitem()
             self.split.pop(key, None)
+
+    def take_undeleted_keys(self) -> list[tuple[bytes, int]]:
+        """Return the new tombstones whose keys have values only in other partitions. The state must have caught up."""
+        tombstones, self.unused_tombstones = self.unused_tombstones, {}
+        return [
+            (key, partition)
+            for key, partition in tombstones.items()
+            if key in self.values and partition not in self.partitions_of(key)
+        ]
 
     def note_differences(self, earlier: Self, watchers: Sequence[Watcher]) -> None:
         """Tell the watchers of an earlier state how this one differs."""
@@ -125,12 +140,26 @@ def misplaced_key(topic: str, key: bytes, found: list[int], partition_count: int
     return MisplacedKeyError(
         f"the key {key!r:.60} {problem}. A producer has used another partitioner, such as librdkafka's default instead "
         "of partitioner=murmur2_random, or has written after partitions were added. Stop that producer. Then send the "
-        f"right value with `producer.send(topic, value, key=key, partition={home})`, and after it the value None to "
-        f"partition {others}. Or put all keys right in a new topic, with "
+        f"right value with `producer.send(topic, value, key=key, partition={home})`, the value None to partition "
+        f"{others}, and the right value again. Or put all keys right in a new topic, with "
         f"`{command_line('ottla topics copy {} NEW --by-key', topic)}`",
         key,
         found,
         home,
+    )
+
+
+def undeleted_key(topic: str, key: bytes, partition: int, found: list[int], count: int) -> str:
+    """Return the warning for a tombstone beside a value. It is no error, because a moved key looks the same once
+    compaction has removed its old value.
+    """
+    others = " and ".join(map(str, found))
+    return (
+        f"the table {topic} may show a deleted key ({count} so far): {key!r:.60} has a tombstone in partition "
+        f"{partition}, but its value in partition {others}. Unless you have moved the key there, a producer has used "
+        "another partitioner, or has written after partitions were added. To delete the key, send the value None to "
+        f"partition {others}. Or put all keys right in a new topic, with "
+        f"`{command_line('ottla topics copy {} NEW --by-key', topic)}`"
     )
 
 

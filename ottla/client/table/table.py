@@ -128,8 +128,10 @@ class Table(Mapping[bytes, bytes]):
 
     @property
     def is_stale(self) -> bool:
-        """Whether the table has not caught up since it lost its connection, or an open transaction holds it back."""
-        return self._reader.problem is not None or self._reader.holds.longest is not None
+        """Whether the table has not caught up since it lost its connection or the program was paused for three seconds,
+        or an open transaction holds it back.
+        """
+        return self._reader.is_stale
 
     def __getitem__(self, key: bytes) -> bytes:
         state = self._state()
@@ -340,7 +342,10 @@ class Table(Mapping[bytes, bytes]):
                 if not write.is_shared:
                     await self._wait_for_record(lambda: update.has_record)
                 return False
-        await self._wait_for_record(lambda: state.last_offsets.get(published.partition, -1) >= published.offset)
+        # The offset alone proves nothing: compaction may have removed the record in favour of one that is yet to come.
+        await self._wait_for_record(
+            lambda: update.has_record and state.last_offsets.get(published.partition, -1) >= published.offset
+        )
         if self._reader.state is not state:
             await self._reader.refresh()
         return True
