@@ -131,6 +131,12 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
         "Records that share groups have given up at their delivery limit.",
         facts.over_delivery_limit,
     )
+    yield Family(
+        "ottla_share_given_up_age_seconds",
+        MetricKind.GAUGE,
+        "How long ago a share group has last given up a record, for a day. Take the lowest value of all nodes.",
+        [Sample(labels(consumergroup=group), age_ms / 1000) for group, age_ms in facts.given_up_ages_ms],
+    )
     yield histogram(
         "ottla_event_loop_delay_seconds",
         "Delay of timers on the event loop, which delays everything on the node.",

@@ -135,6 +135,8 @@ class NodeSnapshot(NamedTuple):
     share_sessions: int = 0
     over_delivery_limit: int = 0
     """This comes from `ShareCounters`."""
+    given_up_ages_ms: Sequence[tuple[str, int]] = ()
+    """By share group."""
     transactions: TransactionCounts = TransactionCounts()
     backup: BackupFacts = BackupFacts()
     degradations: Sequence[Degradation] = ()

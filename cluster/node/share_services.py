@@ -13,6 +13,7 @@ from ottla.cluster.shares.groups import ShareGroupService
 from ottla.cluster.shares.leader import LeaderDependencies
 from ottla.cluster.shares.leaders import SharePartitionLeaders
 from ottla.cluster.shares.messages import ASK_SHARE_INTENT
+from ottla.cluster.shares.troubles import ShareTroubles
 from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
@@ -44,6 +45,7 @@ class ShareServices:
             load_starts=asyncio.Semaphore(LOADS_PER_STEP),
         )
         self.leaders: SharePartitionLeaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
+        self.troubles = ShareTroubles(self.coordinators.runtime, self.leaders, broker.clock)
         self.groups = ShareGroupService(
             broker.coordinators, states, metadata, authorizer, broker.groups.audit, limited_log
         )

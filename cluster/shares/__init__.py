@@ -5,4 +5,5 @@
 - The share coordinator stores the state (`coordinators.py`).
 
 `messages.py` has the requests between them, and `core/` the state machines. The members are in `cluster/groups/share`.
+`troubles.py` tells operators about records that were given up.
 """

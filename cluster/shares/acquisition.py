@@ -176,7 +176,7 @@ class Acquisition:
         self.acquired[partition] = Acquired(leader, ranges, data, leader.store())
         self._session.read_last(partition)
         self._wanted_records -= sum(locked.end_offset - locked.first_offset for locked in ranges)
-        if records.is_last_delivery(ranges[0]):
+        if records.goes_alone(ranges[0]):
             self._wanted_records = 0
         self._size += len(data)
         self._reservation.resize(self._size)

@@ -197,7 +197,7 @@ class ShareFetchService:
         writes = []
         for leader in self._leaders.all_leaders(session.group_id):
             if (records := leader.records()) is not None:
-                records.release_member(session.member_id)
+                records.release_member(session.member_id, leader.used_ms)
                 if records.has_changes:
                     writes.append(leader.store())
         return writes

@@ -38,7 +38,7 @@ WRITE_TIMEOUT_S = 5.0
 STALLED_MS = 1_000
 """While a write has taken longer, no records are acquired: they would hold up those of other partitions."""
 IDLE_MS = 60_000
-"""A share-partition without locks and requests leaves the memory after this time."""
+"""A share-partition without locks, delays and requests leaves the memory after this time."""
 EPOCHS_MAX = 8
 """The leader epochs that a snapshot has, to find where the log of an uncleanly elected leader differs."""
 
@@ -98,6 +98,11 @@ class SharePartitionLeader:
         """Whether the share coordinator has not answered for a while."""
         return self._current_write is not None and self._node.clock.now_ms() - self._write_began_ms > STALLED_MS
 
+    @property
+    def is_full(self) -> bool:
+        """Whether released records keep new ones from being delivered."""
+        return self._records is not None and self._records.is_full
+
     def records(self) -> SharePartition | None:
         """Return the locks as of now, or None unless it is serving. Call `store` after changing them."""
         records = self._records
@@ -105,7 +110,7 @@ class SharePartitionLeader:
             self.used_ms = self._node.clock.now_ms()
             records.settings = self._settings
             records.log_start_moved(self.partition.start_offset)
-            records.expire_locks(self.used_ms)
+            records.expire(self.used_ms)
             if records.has_changes and self._next_write is None:
                 self.store()
         return records
@@ -187,7 +192,7 @@ class SharePartitionLeader:
             return
         if snapshot is None or intent.action is Action.RESET:
             records = SharePartition(self._settings, await self._start_offset(intent))
-            snapshot = snapshot and replace(snapshot, given_up=())
+            snapshot = snapshot and replace(snapshot, given_up=(), given_up_wall_ms=0)
             self._log(
                 logging.INFO, "share group starts", offset=records.start_offset, reason=intent.action.name.lower()
             )
@@ -254,7 +259,7 @@ class SharePartitionLeader:
         """Expire locks and write, until the share-partition is idle. It returns at once after a deletion."""
         clock = self._node.clock
         while (records := self._records) is not None:
-            records.expire_locks(clock.now_ms())
+            records.expire(clock.now_ms())
             if records.has_changes or self._next_write is not None:
                 await self._write(records)
                 continue

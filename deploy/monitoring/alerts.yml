@@ -119,11 +119,12 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind: `ottla groups describe {{ $labels.group }}` says why"
 
+      # The series exists for a day. The range bridges a failover.
       - alert: OttlaDeliveryLimitReached
-        expr: increase(ottla_share_over_delivery_limit_total[10m]) > 0
+        expr: min by (consumergroup) (min_over_time(ottla_share_given_up_age_seconds[2m])) < 86400
         labels: {severity: warning}
         annotations:
-          summary: "A share group has given up records at its delivery limit: `ottla groups describe --all-groups` lists the latest"
+          summary: "Share group {{ $labels.consumergroup }} has given up records in the last day: `ottla groups describe {{ $labels.consumergroup }}` lists the latest"
 
       - alert: OttlaTransactionIsOld
         expr: ottla_transactions_oldest_age_seconds > 600

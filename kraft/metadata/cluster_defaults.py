@@ -17,9 +17,13 @@ NEVER_MINUTES = INT32_MAX
 """Kafka has no value for offsets that never expire. This one lasts 4,000 years."""
 
 OWN_DEFAULTS: Mapping[str, str] = {
+    # With the delays of released records, 20 deliveries last for 14 minutes.
+    "group.share.delivery.count.limit": "20",
+    "group.share.max.delivery.count.limit": "25",
     "log.retention.ms": "-1",
     "offsets.retention.minutes": str(NEVER_MINUTES),
     "share.auto.offset.reset": "earliest",
+    "share.delivery.count.limit": "20",
     "share.isolation.level": "read_committed",
 }
 """Where Ottla's defaults differ from those in the definitions, by the key of the broker or group."""

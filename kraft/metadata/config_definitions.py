@@ -58,7 +58,7 @@ _LOCK_DURATION = Meta(
 _DELIVERY_LIMIT = Meta(description="A share group gives up a record after this many deliveries.")
 _RECORD_LOCKS = Meta(
     description="How many offsets of a partition a share group may have in flight, counted from the oldest record "
-    "that is not complete."
+    "that is not complete. With Ottla's defaults, a record that was released does not count."
 )
 _MINIMUM = Meta(description="The lowest value of the setting without `min.`, also for a single group.")
 _MAXIMUM = Meta(description="The highest value of the setting without `max.`, also for a single group.")

@@ -87,4 +87,6 @@ def group_value(values: Mapping[str, str], layers: ConfigLayers, key: str) -> An
 
 def share_settings(values: Mapping[str, str], layers: ConfigLayers) -> ShareSettings:
     """Return the effective settings of a share group; `values` are its own."""
-    return ShareSettings._make(group_value(values, layers, key) for key in SHARE_GROUP_KEYS)
+    return ShareSettings._make(
+        [*(group_value(values, layers, key) for key in SHARE_GROUP_KEYS), layers.has_ottla_defaults]
+    )

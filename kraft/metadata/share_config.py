@@ -19,6 +19,8 @@ class ShareSettings(NamedTuple):
     may_renew: bool = True
     isolation_level: str = "read_uncommitted"
     auto_offset_reset: str = "latest"
+    delays_releases: bool = False
+    """Whether a released record waits before its next delivery. It has no key, and follows the cluster's defaults."""
 
     @property
     def reads_committed(self) -> bool:

@@ -107,6 +107,7 @@ class _CheckAttempt:
             warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
             limits = sorted({reason for response in responses for reason in response.reached_share_limits})
             warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
+            warnings += sorted({warning for response in responses for warning in response.share_warnings})
             if problems:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
             self.waits_for = "the offsets of the groups"

@@ -2016,6 +2016,7 @@ class DescribeLogDirsResponse(_message.Message):
     DAMAGED_RANGES_FIELD_NUMBER: _builtins.int
     UNREADABLE_LOGS_FIELD_NUMBER: _builtins.int
     REACHED_SHARE_LIMITS_FIELD_NUMBER: _builtins.int
+    SHARE_WARNINGS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     log_dir: _builtins.str
     total_bytes: _builtins.int
@@ -2037,6 +2038,12 @@ class DescribeLogDirsResponse(_message.Message):
     def reached_share_limits(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Why this node's coordinators store no further share groups or share-partitions; at most ten reasons."""
 
+    @_builtins.property
+    def share_warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sentences about share groups that have given up jobs in the last day, or whose released jobs hold back new ones; at
+        most ten. Several nodes may have the same one.
+        """
+
     def __init__(
         self,
         *,
@@ -2049,10 +2056,11 @@ class DescribeLogDirsResponse(_message.Message):
         damaged_ranges: _abc.Iterable[Global___DamagedRange] | None = ...,
         unreadable_logs: _abc.Iterable[_builtins.str] | None = ...,
         reached_share_limits: _abc.Iterable[_builtins.str] | None = ...,
+        share_warnings: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged_ranges", b"damaged_ranges", "log_dir", b"log_dir", "node_id", b"node_id", "reached_share_limits", b"reached_share_limits", "replicas", b"replicas", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "unreadable_logs", b"unreadable_logs", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged_ranges", b"damaged_ranges", "log_dir", b"log_dir", "node_id", b"node_id", "reached_share_limits", b"reached_share_limits", "replicas", b"replicas", "share_warnings", b"share_warnings", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "unreadable_logs", b"unreadable_logs", "usable_bytes", b"usable_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

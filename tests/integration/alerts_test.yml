@@ -35,7 +35,7 @@ tests:
       - {series: 'ottla_consumergroup_ready{consumergroup="long-job"}', values: "0x30"}
       - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="long-job"}', values: "700+60x30"}
       - {series: 'ottla_consumergroup_dead_letters{consumergroup="g"}', values: "1x10 0x20"}
-      - {series: 'ottla_share_over_delivery_limit_total{instance="a"}', values: "3x30"}
+      - {series: 'ottla_share_given_up_age_seconds{instance="a",consumergroup="g"}', values: "86100+60x4"}
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "300x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "0x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x30"}
@@ -75,7 +75,7 @@ tests:
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "0+60x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "1x30"}
       - {series: 'ottla_transactions_refused_total{instance="a"}', values: "0+1x30"}
-      - {series: 'ottla_share_over_delivery_limit_total{instance="a"}', values: "0x20 1x10"}
+      - {series: 'ottla_share_given_up_age_seconds{instance="a",consumergroup="g"}', values: "80000+60x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x20 4x10"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.5"}', values: "0x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="1"}', values: "0+60x30"}

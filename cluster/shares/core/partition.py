@@ -6,6 +6,10 @@
 
 An expired lock and a lost session are releases. Every change takes effect at once. The leader answers a request only
 after it has stored the change, and discards the whole object if it cannot. So nothing is ever rolled back.
+
+In Kafka, a released record returns at once, so a short outage of the workers uses up all its deliveries. With Ottla's
+defaults it is available only after a delay, like a nacked job. It then takes minutes to reach the limit, so the window
+passes over it. The delay is not stored: a failover ends it, which costs the record one of its deliveries.
 """
 
 from bisect import bisect_right
@@ -18,6 +22,16 @@ from ottla.cluster.shares.core.errors import InvalidRecordStateError, InvalidSha
 from ottla.cluster.shares.core.log_batches import LogBatches
 from ottla.cluster.shares.core.records import DeliveryState, StateBatch
 from ottla.kraft.metadata.share_config import ShareSettings
+from ottla.retries.core.policy import Exponential
+
+BACKOFF = Exponential()
+"""The delays of released records."""
+DELAY_STEP_MS = 200
+"""Delays end at multiples of this, so that neighbors stay one range, and the leader wakes seldom."""
+UNFINISHED_MAX = 5_000
+"""How many delivered records may be unfinished, unless the window is larger. Each write has all their states."""
+LOST_LOCKS_MAX = 4
+"""A record that has lost this many locks goes out alone, without waiting through all delays for its last delivery."""
 
 AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVED = DeliveryState
 _END_OFFSET = itemgetter(1)
@@ -33,11 +47,25 @@ class InFlight(NamedTuple):
     member_id: str = ""
     """The holder of the lock, if the records are acquired."""
     deadline_ms: int = 0
-    """When the lock expires, on the monotonic clock."""
+    """When the lock expires or the delay ends, on the monotonic clock; 0 without either."""
+    lost_locks: int = 0
+    """How many of the deliveries have ended without an acknowledgement, if released records are delayed."""
 
-    def unlocked(self, state: DeliveryState) -> InFlight:
+    @property
+    def is_ready(self) -> bool:
+        """Whether a member may acquire the records now."""
+        return self.state is AVAILABLE and not self.deadline_ms
+
+    @property
+    def was_released(self) -> bool:
+        """Whether unfinished records have had a delivery that is over."""
+        return self.delivery_count > (self.state is ACQUIRED)
+
+    def unlocked(self, state: DeliveryState, deadline_ms: int = 0) -> InFlight:
         """Return these records in a state without a lock."""
-        return InFlight(self.first_offset, self.end_offset, state, self.delivery_count)
+        return InFlight(
+            self.first_offset, self.end_offset, state, self.delivery_count, "", deadline_ms, self.lost_locks
+        )
 
 
 class Demand(NamedTuple):
@@ -54,7 +82,8 @@ class Demand(NamedTuple):
 class SharePartition:
     """Tracks the records from the start offset to the last one delivered.
 
-    This window spans at most `max_record_locks` offsets. Only offsets without records extend it further.
+    It delivers new records only within a window of `max_record_locks` offsets, which begins at the oldest unfinished
+    record. If released records are delayed, it begins at the oldest one that was never released.
     """
 
     def __init__(self, settings: ShareSettings, start_offset: int, stored: Iterable[StateBatch] = ()) -> None:
@@ -64,7 +93,7 @@ class SharePartition:
         self.in_flight: list[InFlight] = []
         """It begins at the start offset and has no gaps."""
         self.first_deadline_ms: int | None = None
-        """When the next lock expires."""
+        """When the next lock expires, or the next delay ends."""
         self.has_changes = False
         """Whether anything has changed since `take_state`."""
         self._over_limit: list[InFlight] = []
@@ -81,9 +110,32 @@ class SharePartition:
     def next_offset(self) -> int | None:
         """Return the offset from which the next fetch reads, or None while the window is full."""
         for records in self.in_flight:
-            if records.state is AVAILABLE:
+            if records.is_ready:
                 return records.first_offset
-        return self.end_offset if self.end_offset - self.start_offset < self.settings.max_record_locks else None
+        return self.end_offset if self.end_offset < self._window_end() else None
+
+    def _window_end(self) -> int:
+        """Return the offset before which records may get their first delivery."""
+        size = self.settings.max_record_locks
+        if not self.settings.delays_releases:
+            return self.start_offset + size
+        unreleased = (part for part in self.in_flight if not part.state.is_complete and not part.was_released)
+        window_start = next((part.first_offset for part in unreleased), self.end_offset)
+        return min(window_start + size, self.end_offset + self._unfinished_room())
+
+    @property
+    def is_full(self) -> bool:
+        """Whether released records keep new ones from being delivered."""
+        return (
+            self.settings.delays_releases
+            and self._unfinished_room() <= 0
+            and any(part.was_released and not part.state.is_complete for part in self.in_flight)
+        )
+
+    def _unfinished_room(self) -> int:
+        """Return how many more records may be unfinished."""
+        unfinished = sum(part.end_offset - part.first_offset for part in self.in_flight if not part.state.is_complete)
+        return max(UNFINISHED_MAX, self.settings.max_record_locks) - unfinished
 
     def acquire(self, demand: Demand, batches: LogBatches, now_ms: int) -> list[InFlight]:
         """Lock available records of a read that began at `next_offset`, and return them.
@@ -92,6 +144,7 @@ class SharePartition:
         """
         acquired: list[InFlight] = []
         wanted, deadline_ms = demand.max_records, now_ms + self.settings.lock_duration_ms
+        window_end = self._window_end()
         for records, has_records in self._available_in(batches):
             if not has_records:
                 self._put(records.unlocked(ARCHIVED))
@@ -101,12 +154,13 @@ class SharePartition:
             if demand.whole_batches:
                 end_offset = min(records.end_offset, batches.batch_end(end_offset - 1))
             if first_offset >= self.end_offset:
-                end_offset = min(end_offset, self.start_offset + self.settings.max_record_locks)
+                # Offsets without records may have moved the start offset meanwhile.
+                end_offset = min(end_offset, max(window_end, self.start_offset + self.settings.max_record_locks))
+            count = records.delivery_count + 1
             locked = InFlight(
-                first_offset, end_offset, ACQUIRED, records.delivery_count + 1, demand.member_id, deadline_ms
+                first_offset, end_offset, ACQUIRED, count, demand.member_id, deadline_ms, records.lost_locks
             )
-            if self.is_last_delivery(locked):
-                # It goes out alone, so that a record that crashes its consumer takes no others with it.
+            if self.goes_alone(locked):
                 if acquired or demand.has_other_records:
                     break
                 locked, wanted = locked._replace(end_offset=first_offset + 1), 0
@@ -120,14 +174,18 @@ class SharePartition:
         self._merge()
         return acquired
 
-    def is_last_delivery(self, records: InFlight) -> bool:
+    def goes_alone(self, records: InFlight) -> bool:
+        """Return whether a delivery has one record, so that one that crashes its consumer takes no others with it."""
+        return records.lost_locks >= LOST_LOCKS_MAX or self._is_last_delivery(records)
+
+    def _is_last_delivery(self, records: InFlight) -> bool:
         """Return whether acquired records are archived if they are released."""
         return records.delivery_count >= self.settings.delivery_count_limit
 
     def _available_in(self, batches: LogBatches) -> Iterator[tuple[InFlight, bool]]:
         for first_offset, end_offset, has_records in batches.runs:
             for records in self._between(first_offset, end_offset):
-                if records.state is AVAILABLE:
+                if records.is_ready:
                     yield records, has_records
             if end_offset > self.end_offset:
                 assert first_offset <= self.end_offset, f"the offsets {self.end_offset} to {first_offset} were not read"
@@ -138,7 +196,7 @@ class SharePartition:
 
         Raises InvalidRecordStateError, InvalidShareRequestError.
         """
-        self.expire_locks(now_ms)
+        self.expire(now_ms)
         changes = [
             (records, acknowledgement.type)
             for acknowledgement in acknowledgements
@@ -148,7 +206,7 @@ class SharePartition:
             if acknowledge_type is AcknowledgeType.RENEW:
                 self._put(records._replace(deadline_ms=now_ms + self.settings.lock_duration_ms))
             elif acknowledge_type is AcknowledgeType.RELEASE:
-                self._release(records)
+                self._release(records, now_ms)
             else:
                 self._put(records.unlocked(ACKNOWLEDGED if acknowledge_type is AcknowledgeType.ACCEPT else ARCHIVED))
         self._merge()
@@ -169,19 +227,23 @@ class SharePartition:
                 )
         return locked
 
-    def expire_locks(self, now_ms: int) -> None:
-        """Release the records whose locks have expired."""
+    def expire(self, now_ms: int) -> None:
+        """Release the records whose locks have expired, and end the delays that are over."""
         if self.first_deadline_ms is not None and self.first_deadline_ms <= now_ms:
             for records in tuple(self.in_flight):
                 if records.state is ACQUIRED and records.deadline_ms <= now_ms:
-                    self._release(records)
+                    self._lose_lock(records, now_ms)
+            # The end of a delay changes nothing that is stored.
+            self.in_flight = [
+                part.unlocked(AVAILABLE) if 0 < part.deadline_ms <= now_ms else part for part in self.in_flight
+            ]
             self._merge()
 
-    def release_member(self, member_id: str) -> None:
+    def release_member(self, member_id: str, now_ms: int) -> None:
         """Release all locks of a member."""
         if locked := [records for records in self.in_flight if records.member_id == member_id]:
             for records in locked:
-                self._release(records)
+                self._lose_lock(records, now_ms)
             self._merge()
 
     def undo_acquire(self, acquired: Iterable[InFlight]) -> None:
@@ -192,11 +254,20 @@ class SharePartition:
                     self._put(records.unlocked(AVAILABLE)._replace(delivery_count=records.delivery_count - 1))
         self._merge()
 
-    def _release(self, records: InFlight) -> None:
-        is_over_limit = self.is_last_delivery(records)
-        self._put(records.unlocked(ARCHIVED if is_over_limit else AVAILABLE))
-        if is_over_limit:
+    def _lose_lock(self, records: InFlight, now_ms: int) -> None:
+        if self.settings.delays_releases:
+            records = records._replace(lost_locks=records.lost_locks + 1)
+        self._release(records, now_ms)
+
+    def _release(self, records: InFlight, now_ms: int) -> None:
+        if self._is_last_delivery(records):
+            self._put(records.unlocked(ARCHIVED))
             self._over_limit.append(records)
+        elif self.settings.delays_releases:
+            due_ms = now_ms + BACKOFF.after(records.delivery_count)
+            self._put(records.unlocked(AVAILABLE, due_ms - due_ms % DELAY_STEP_MS))
+        else:
+            self._put(records.unlocked(AVAILABLE))
 
     def log_start_moved(self, log_start_offset: int) -> None:
         """Forget the records that retention or DeleteRecords has removed, whatever their state."""
@@ -211,7 +282,7 @@ class SharePartition:
         So is a transaction's marker between unfinished records: the next leader finds it in the log again.
         """
         batches: list[StateBatch] = []
-        for first_offset, end_offset, state, delivery_count, _, _ in self.in_flight:
+        for first_offset, end_offset, state, delivery_count, _, _, _ in self.in_flight:
             if state is ACQUIRED:
                 state, delivery_count = AVAILABLE, delivery_count - 1
             if delivery_count or (state.is_complete and end_offset - first_offset > 1):
@@ -263,4 +334,4 @@ class SharePartition:
             else:
                 merged.append(records)
         self.in_flight = merged
-        self.first_deadline_ms = min((part.deadline_ms for part in merged if part.state is ACQUIRED), default=None)
+        self.first_deadline_ms = min((part.deadline_ms for part in merged if part.deadline_ms), default=None)

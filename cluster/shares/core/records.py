@@ -38,6 +38,7 @@ class _TaggedFields(KafkaMessage):
     epochs: bytes = b""
     owner: str = ANONYMOUS
     given_up: bytes = b""
+    given_up_wall_ms: int = 0
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("complete_count", "int32", 0, 0, tag=0),  # KIP-1226
@@ -45,6 +46,7 @@ class _TaggedFields(KafkaMessage):
         Field("epochs", "bytes", 0, 0, tag=100),
         Field("owner", "string", 0, 0, tag=101),
         Field("given_up", "bytes", 0, 0, tag=102),
+        Field("given_up_wall_ms", "int64", 0, 0, tag=103),
     )
 
 
@@ -107,6 +109,8 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
     """The principal that has created the group, for its part of the coordinator's limit."""
     given_up: Sequence[int] = ()
     """The latest offsets that have reached the delivery limit, for people. An earlier release drops the list."""
+    given_up_wall_ms: int = 0
+    """When the last of them has reached it; 0 if that is not known."""
 
     @property
     def complete_count(self) -> int:
@@ -128,9 +132,11 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
         return replace(self, start_offset=min(self.start_offset, end_offset), batches=batches, given_up=given_up)
 
     def with_given_up(self, ranges: Sequence[range]) -> ShareSnapshot:
-        """Return the state after these offsets have reached the delivery limit."""
+        """Return the state after these offsets have reached the delivery limit, at the time of this write."""
+        if not ranges:
+            return self
         offsets = (*self.given_up, *(offset for each in ranges for offset in each[-GIVEN_UP_MAX:]))
-        return replace(self, given_up=offsets[-GIVEN_UP_MAX:])
+        return replace(self, given_up=offsets[-GIVEN_UP_MAX:], given_up_wall_ms=self.written_wall_ms)
 
     @property
     def end_offset(self) -> int:
@@ -147,6 +153,7 @@ class ShareSnapshot(Struct, frozen=True, array_like=True, gc=False):
             epochs=b"".join(starmap(_EPOCH.pack, self.epochs)),
             owner=self.owner,
             given_up=b"".join(map(_OFFSET.pack, self.given_up)),
+            given_up_wall_ms=self.given_up_wall_ms,
         )
         return bytes(value + encode(tagged_fields, 0, flexible=True))
 
@@ -184,9 +191,14 @@ def decode_record(key: bytes, value: bytes) -> tuple[SharePartitionKey, ShareSna
         batches = [StateBatch(first, last, DeliveryState(state), deliveries) for first, last, state, deliveries in rows]
         tagged_fields = decode(_TaggedFields, 0, True, memoryview(value)[batches_end:])
         epochs = list(_EPOCH.iter_unpack(tagged_fields.epochs))
-        snapshot = ShareSnapshot(*_VALUE_START.unpack_from(value)[1:])
-        given_up = tuple(offset for (offset,) in _OFFSET.iter_unpack(tagged_fields.given_up))
-        snapshot = replace(snapshot, batches=batches, epochs=epochs, owner=tagged_fields.owner, given_up=given_up)
+        snapshot = replace(
+            ShareSnapshot(*_VALUE_START.unpack_from(value)[1:]),
+            batches=batches,
+            epochs=epochs,
+            owner=tagged_fields.owner,
+            given_up=tuple(offset for (offset,) in _OFFSET.iter_unpack(tagged_fields.given_up)),
+            given_up_wall_ms=tagged_fields.given_up_wall_ms,
+        )
     except (WireError, struct.error, ValueError, IndexError) as error:
         raise CoordinatorNotAvailableError(f"a record of {SHARE_STATE_TOPIC} cannot be read: {error}") from None
     return SharePartitionKey(group_id, UUID(bytes=topic_id), partition), snapshot

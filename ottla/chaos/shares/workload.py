@@ -17,6 +17,7 @@ from ottla.chaos.shares.worker import MemberKilledError, ShareWorker
 from ottla.chaos.targets.ports import ChaosTarget
 from ottla.client.errors import ClientError
 from ottla.client.kafka.errors import raise_for_code
+from ottla.cluster.shares.core.partition import BACKOFF
 from ottla.cluster.shares.core.records import SharePartitionKey
 from ottla.common.concurrency import wait_for_futures
 from ottla.wire.messages import describe_share_group_offsets as describing
@@ -77,7 +78,9 @@ class ShareClients:
         }
         for worker in self._workers:
             worker.is_draining = True
+        # A poison record waits through all its delays.
         timeout_s += 2 * self._workload.lock_seconds
+        timeout_s += sum(map(BACKOFF.after, range(1, self._workload.delivery_limit))) / 1000
         await wait_while(lambda: any(self._start_offsets[key] <= ends[key] for key in ends), timeout_s, recorder)
         recorder.record(SharesFinished(recorder.now()))
         self._stop.set()

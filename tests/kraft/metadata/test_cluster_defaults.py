@@ -85,6 +85,21 @@ def test_a_share_group_gets_the_waiting_jobs_and_no_aborted_ones(static, own, ex
     assert (shown["share.auto.offset.reset"], shown["share.isolation.level"]) == expected
 
 
+@pytest.mark.parametrize(
+    ("static", "own", "expected"),
+    [
+        ({}, {}, (20, True)),
+        (KAFKA, {}, (5, False)),
+        ({}, {"share.delivery.count.limit": "3"}, (3, True)),
+        ({"group.share.delivery.count.limit": "4"}, {}, (4, True)),
+        ({"group.share.max.delivery.count.limit": "10"}, {}, (10, True)),
+    ],
+)
+def test_a_share_group_waits_for_an_outage_to_end_unless_somebody_has_set_a_limit(static, own, expected):
+    settings = share_settings(own, config_layers(Lab(1, static=static).image))
+    assert (settings.delivery_count_limit, settings.delays_releases) == expected
+
+
 def restored(source, target, topic=""):
     source.create("orders", (1,))
     request = RestoreMetadata(key="point", saved=source.image, static={}, now_ms=1, topic=topic, new_name=topic)

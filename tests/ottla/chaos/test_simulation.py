@@ -288,6 +288,8 @@ def with_share_group(seed: int) -> ChaosScenario:
         workload=Workload(partitions=1, rate=6, producers=("kafka",), consumers=(), groups=()),
         shares=ShareWorkload(lock_seconds=2, delivery_limit=10, actions={"acknowledge": 6, "expire": 1}),
         faults=(FaultRule(("kill",), ("leader",), 0.3),),
+        # Without delays, the ten deliveries of a record fall between the kills.
+        node_config={**scenario.node_config, "cluster.defaults": "kafka"},
         simulator=None,
     )
 

@@ -108,7 +108,6 @@ COMMANDS = {
     "ottla topics reassignments": "ottla topics reassignments",
     # Groups, their retries and their dead letters.
     "ottla groups describe {}": "ottla groups describe billing",
-    "ottla groups describe --all-groups": "ottla groups describe --all-groups",
     "ottla groups delete --idle-for 30d": "ottla groups delete --idle-for 30d",
     "ottla groups list": "ottla groups list",
     "ottla groups delete-offsets {} --topic {}": ("ottla groups delete-offsets billing --topic gone --topic lost"),

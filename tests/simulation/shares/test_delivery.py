@@ -1,6 +1,7 @@
 """What a share consumer gets from a healthy cluster."""
 
 import asyncio
+from itertools import pairwise
 from random import Random
 from unittest.mock import patch
 
@@ -44,6 +45,24 @@ async def test_members_share_a_partition_and_only_released_records_return() -> N
         assert not await second.acknowledge(ACCEPT, 2)
         assert not await second.acknowledge(ACCEPT, 2), "a repetition before the start offset succeeds"
         assert await cluster.offsets() == {0: (6, 0)}
+
+
+@pytest.mark.level("ci")
+async def test_with_ottlas_defaults_the_jobs_outlast_an_outage_of_ten_minutes() -> None:
+    async with share_cluster(defaults="ottla") as cluster:
+        consumer, now = await RawShareConsumer(cluster).join(), asyncio.get_running_loop().time
+        await cluster.produce(100)
+        times_s = []
+        while not times_s or now() < times_s[0] + 600:
+            records = await consumer.fetch(max_wait_ms=100_000)
+            times_s.append(now())
+            assert records == dict.fromkeys(range(100), len(times_s))
+            assert not await consumer.acknowledge(RELEASE, *records)
+        delays_s = [later - earlier for earlier, later in pairwise(times_s)]
+        assert delays_s[:8] == pytest.approx([1, 2, 4, 8, 16, 32, 60, 60], abs=0.3)
+        await cluster.produce(3_000)
+        assert list(await consumer.drain()) == list(range(100, 3_100)), "the others do not wait"
+        assert list(await consumer.fetch(max_wait_ms=100_000)) == list(range(100))
 
 
 async def test_a_lock_expires_unless_it_is_renewed() -> None:

@@ -260,9 +260,50 @@ async def test_sessions_and_records_over_the_delivery_limit_are_counted() -> Non
         assert not await consumer.acknowledge(RELEASE, 1)
         facts = await NodeSurvey(broker, broker.environment.disk, broker.environment.counters, dict).facts()
         families = await kafka_names.families(facts, kafka_names.STRIMZI)
-        assert {
-            family.name: value for family in families if "ottla_share" in family.name for _, value, *_ in family.samples
-        } == {"ottla_share_sessions": 1, "ottla_share_over_delivery_limit_total": 1}
+        values = {family.name: value for family in families for _, value, *_ in family.samples}
+        assert (values["ottla_share_sessions"], values["ottla_share_over_delivery_limit_total"]) == (1, 1)
+
+
+@pytest.mark.usefixtures("without_threads")
+async def test_the_check_and_a_metric_report_given_up_jobs_for_a_day() -> None:
+    async def ages_s() -> list[float]:
+        broker = cluster.share_coordinator()
+        facts = await NodeSurvey(broker, broker.environment.disk, broker.environment.counters, dict).facts()
+        families = {family.name: family for family in await kafka_names.families(facts, kafka_names.STRIMZI)}
+        return [value for _, value, *_ in families["ottla_share_given_up_age_seconds"].samples]
+
+    async def advance_clocks(seconds: int) -> None:
+        for each in cluster.nodes:
+            each.clock_off_ms += seconds * 1000
+        await until(lambda: all(broker.clock.agrees for broker in cluster.brokers()), 600, "the new time")
+
+    async with operated() as (cluster, _, consumer):
+        await cluster.configure_group({"share.delivery.count.limit": "2"})
+        assert not await consumer.acknowledge(RELEASE, 1)
+        assert not (await check_cluster(bootstrap(cluster), 30)).warnings
+        assert not await consumer.acknowledge(RELEASE, *await consumer.fetch(max_records=1))
+        node = cluster.node(cluster.share_coordinator().node_id)
+        await node.leave()
+        node.start()
+        await advance_clocks(86_000)
+        (warning,) = (await check_cluster(bootstrap(cluster), 60)).warnings
+        assert f"'{GROUP}' has given up jobs in the last day" in warning
+        assert await ages_s() == [pytest.approx(86_000, abs=100)]
+        await advance_clocks(400)
+        assert not (await check_cluster(bootstrap(cluster), 60)).warnings
+        assert not await ages_s()
+
+
+async def test_the_check_names_released_jobs_that_hold_back_new_ones() -> None:
+    async with share_cluster(defaults="ottla") as cluster:
+        CHANNELS.set(cluster.channels)
+        consumer = await RawShareConsumer(cluster).join()
+        await cluster.produce(5_001)
+        for _ in range(3):
+            assert not (await check_cluster(bootstrap(cluster), 30)).warnings
+            assert not await consumer.acknowledge(RELEASE, *await consumer.fetch(max_records=10_000))
+        (warning,) = (await check_cluster(bootstrap(cluster), 30)).warnings
+        assert f"'{GROUP}' gets no new jobs" in warning
 
 
 async def test_describe_lists_the_latest_offsets_that_were_given_up() -> None:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from ottla.cluster.shares.core.acknowledgements import Acknowledgement, AcknowledgeType, checked_acknowledgements
 from ottla.cluster.shares.core.errors import InvalidRecordStateError, InvalidShareRequestError
 from ottla.cluster.shares.core.log_batches import LogBatches
-from ottla.cluster.shares.core.partition import ACQUIRED, Demand, SharePartition
+from ottla.cluster.shares.core.partition import ACQUIRED, UNFINISHED_MAX, Demand, SharePartition
 from ottla.kraft.metadata.share_config import ShareSettings
 from ottla.records.batch import iter_headers
 from ottla.records.record import BatchBuilder
@@ -18,6 +18,7 @@ from ottla.wire.messages.share_acknowledge import AcknowledgementBatch
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = AcknowledgeType
 SETTINGS = ShareSettings(lock_duration_ms=10, delivery_count_limit=3, max_record_locks=8)
+DELAYING = SETTINGS._replace(lock_duration_ms=700, delays_releases=True)
 
 
 def batch(offsets: range) -> bytes:
@@ -37,6 +38,8 @@ class Queue:
         self.pending = {offset: 0 for offsets in batches for offset in offsets}
         """The delivery count of each record that is not complete."""
         self.locks: dict[int, tuple[str, int]] = {}
+        self.delays: dict[int, int] = {}
+        """The earliest time at which each released record may return."""
 
     def fetch(self, member_id: str, max_records: int = 100, *, whole_batches: bool = False) -> list[int]:
         self.wait(0)
@@ -53,6 +56,7 @@ class Queue:
         assert whole_batches or len(counts) <= max_records
         for offset, delivery_count in counts.items():
             assert offset not in self.locks, "two locks"
+            assert self.delays.pop(offset, 0) <= self.now_ms, "too early"
             self.pending[offset] += 1
             assert delivery_count == self.pending[offset]
             assert delivery_count < self.partition.settings.delivery_count_limit or len(counts) == 1
@@ -83,6 +87,8 @@ class Queue:
             del self.locks[offset]
             if self.pending[offset] >= self.partition.settings.delivery_count_limit:
                 del self.pending[offset]
+            elif self.partition.settings.delays_releases:
+                self.delays[offset] = self.now_ms + min(500 * 2 ** self.pending[offset], 60_000) - 200
 
     def _complete(self, offsets: Iterable[int]) -> None:
         for offset in offsets:
@@ -96,11 +102,11 @@ class Queue:
 
     def wait(self, duration_ms: int) -> None:
         self.now_ms += duration_ms
-        self.partition.expire_locks(self.now_ms)
+        self.partition.expire(self.now_ms)
         self._release(offset for offset, (_, deadline_ms) in self.locks.items() if deadline_ms <= self.now_ms)
 
     def end_session(self, member_id: str) -> None:
-        self.partition.release_member(member_id)
+        self.partition.release_member(member_id, self.now_ms)
         self._release([offset for offset, (holder, _) in self.locks.items() if holder == member_id])
 
     def undo_fetches(self, member_id: str) -> None:
@@ -115,17 +121,24 @@ class Queue:
         old = self.partition
         self.partition = SharePartition(old.settings, old.start_offset, old.state_batches())
         self._undeliver(self.locks)
+        self.delays.clear()
 
     def check(self) -> None:
         partition = self.partition
         locked = [part for part in partition.in_flight if part.state is ACQUIRED]
-        assert {offset: part[4:] for part in locked for offset in range(*part[:2])} == self.locks
-        assert partition.first_deadline_ms == min((part.deadline_ms for part in locked), default=None)
+        assert {offset: part[4:6] for part in locked for offset in range(*part[:2])} == self.locks
+        deadlines = [deadline_ms for _, deadline_ms in self.locks.values()]
+        deadlines += [part.deadline_ms for part in partition.in_flight if part.deadline_ms and part[0] in self.delays]
+        assert partition.first_deadline_ms == min(deadlines, default=None)
         assert partition.start_offset <= min(self.pending, default=partition.start_offset)
-        assert max(self.locks, default=0) < partition.start_offset + partition.settings.max_record_locks
+        if partition.settings.delays_releases:
+            assert sum(self.pending[offset] == 1 for offset in self.locks) <= partition.settings.max_record_locks
+        else:
+            assert max(self.locks, default=0) < partition.start_offset + partition.settings.max_record_locks
 
     def check_that_it_drains(self) -> None:
         self.wait(self.partition.settings.lock_duration_ms)
+        self.wait(60_000)
         while offsets := self.fetch("last"):
             for offset in offsets:
                 assert self.acknowledge("last", ACCEPT, range(offset, offset + 1))
@@ -149,7 +162,7 @@ EVENTS: st.SearchStrategy[Event] = st.one_of(
         st.integers(0, 12),
         st.integers(1, 3),
     ),
-    st.builds(lambda duration_ms: lambda queue: queue.wait(duration_ms), st.integers(1, 10)),
+    st.builds(lambda duration_ms: lambda queue: queue.wait(duration_ms), st.integers(1, 10) | st.integers(500, 2000)),
     st.builds(lambda member: lambda queue: queue.end_session(member), MEMBERS),
     st.builds(lambda member: lambda queue: queue.undo_fetches(member), MEMBERS),
     st.builds(lambda offset: lambda queue: queue.delete_records(offset), st.integers(0, 6)),
@@ -157,9 +170,10 @@ EVENTS: st.SearchStrategy[Event] = st.one_of(
 )
 
 
+@pytest.mark.parametrize("settings", [SETTINGS, DELAYING], ids=["kafka", "ottla"])
 @given(st.lists(EVENTS, max_size=60))
-def test_any_history_agrees_with_the_model(events: list[Event]) -> None:
-    queue = Queue(range(3), range(3, 4), range(6, 11), range(30, 50))
+def test_any_history_agrees_with_the_model(settings: ShareSettings, events: list[Event]) -> None:
+    queue = Queue(range(3), range(3, 4), range(6, 11), range(30, 50), settings=settings)
     for event in events:
         start_offset = queue.partition.start_offset
         event(queue)
@@ -201,6 +215,43 @@ def test_q7_releases_do_not_widen_the_window() -> None:
         assert queue.fetch("a", whole_batches=True) == list(range(8))
         assert queue.fetch("b") == []
         assert queue.acknowledge("a", RELEASE, range(8))
+
+
+def test_released_records_leave_the_window_to_others_until_too_many_are_unfinished() -> None:
+    batches = (range(first, first + 500) for first in range(0, 8_000, 500))
+    queue = Queue(*batches, settings=ShareSettings(delays_releases=True))
+    delivered = []
+    while offsets := queue.fetch("a", 1_500):
+        assert not queue.partition.is_full or len(delivered) + len(offsets) == UNFINISHED_MAX
+        delivered += offsets
+        assert queue.acknowledge("a", RELEASE, range(offsets[0], offsets[-1] + 1))
+    assert delivered == list(range(5_000))
+    assert queue.partition.is_full
+    queue.wait(1_000)
+    assert queue.fetch("a", 10) == list(range(10))
+    assert queue.acknowledge("a", ACCEPT, range(10))
+    assert not queue.partition.is_full
+    queue.check_that_it_drains()
+
+
+def test_a_locked_record_holds_the_window_also_if_releases_are_delayed() -> None:
+    queue = Queue(range(30), settings=DELAYING)
+    assert queue.fetch("a") == list(range(8))
+    assert queue.acknowledge("a", RELEASE, range(2))
+    assert queue.acknowledge("a", ACCEPT, range(3, 8))
+    assert queue.fetch("b") == [8, 9]
+
+
+def test_a_record_that_crashes_its_consumers_goes_alone_long_before_its_last_delivery() -> None:
+    queue, deliveries = Queue(range(3), settings=DELAYING._replace(delivery_count_limit=20)), []
+    while queue.pending.keys() != {1}:
+        deliveries.append(offsets := queue.fetch("a"))
+        if 1 in offsets:
+            queue.end_session("a")
+            queue.wait(60_000 if len(offsets) > 1 else 0)
+        else:
+            assert queue.acknowledge("a", ACCEPT, range(offsets[0], offsets[0] + 1))
+    assert deliveries == [[0, 1, 2]] * 4 + [[0], [1], [2]]
 
 
 def test_only_the_default_acquire_mode_completes_a_batch() -> None:

@@ -14,6 +14,7 @@ from ottla.cluster.replication.remote_part import uploaded_offset
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.cluster.settings.log_settings import grows_without_limit
+from ottla.cluster.shares.troubles import ShareTroubles
 from ottla.storage.stray_logs import StrayLog
 from ottla.v1 import admin_pb2 as pb
 
@@ -30,12 +31,14 @@ class GrpcLogDirs:
         storage: ObjectStorageService,
         authorizer: Authorizer,
         reached_share_limits: Callable[[], list[str]],
+        share_troubles: ShareTroubles,
     ) -> None:
         self._node_id = node_id
         self._log_dir = log_dir
         self._storage = storage
         self._authorizer = authorizer
         self._reached_share_limits = reached_share_limits
+        self._share_troubles = share_troubles
 
     async def DescribeLogDirs(self, request: pb.DescribeLogDirsRequest, call: Call) -> pb.DescribeLogDirsResponse:
         """Describe this node's data directory with its replicas and stray logs."""
@@ -56,6 +59,7 @@ class GrpcLogDirs:
             damaged_ranges=map(_damaged_range, islice(self._log_dir.damage_reports(), DAMAGED_RANGES_MAX)),
             unreadable_logs=self._log_dir.repairs.unreadable_logs().values(),
             reached_share_limits=self._reached_share_limits(),
+            share_warnings=await self._share_troubles.warnings(),
         )
 
     async def Scrub(self, request: pb.ScrubRequest, _call: Call) -> pb.ScrubResponse:
