@@ -37,6 +37,7 @@ NIGHTLY = {
     "share-kills": r"integration/test_share_kills.py",
     "processes": r"integration/",
     "commands": r"ottla/cli/",
+    "backlogs": r"simulation/messages/",
     "other-tests": r"",
 }
 """A test of the level `nightly` belongs to the first stage whose pattern matches its id below tests/."""

@@ -22,8 +22,8 @@ MAX_HTTP_BODIES_BYTES = 64 * MIB
 MAX_FORWARDED_BYTES = 128 * MIB
 MAX_STREAMS_BYTES = 60_000 * (33 << 10)
 """60,000 streams with one subscription each."""
-DEFAULT_CONSUMER_BYTES = 128 * MIB
-"""For a node without a memory limit."""
+DEFAULT_CONSUMER_BYTES = 256 * MIB
+"""For a node without a memory limit: what one with 2 GiB has."""
 
 
 class QueueShares(NamedTuple):
@@ -84,7 +84,7 @@ def divide_memory(limit: int | None, machine_bytes: int, endpoints: Collection[E
         # A sixteenth for four other nodes. Further requests wait on the node that forwards them.
         forwarded_bytes=_clamp(memory // 64, 2 * MIB, MAX_FORWARDED_BYTES),
         # An eighth leaves room for the records of two other nodes whose consumers move here.
-        consumer_records_bytes=limit // 8 if limit else DEFAULT_CONSUMER_BYTES,
+        consumer_records_bytes=limit // 8 if limit else min(machine_bytes // 8, DEFAULT_CONSUMER_BYTES),
     )
 
 

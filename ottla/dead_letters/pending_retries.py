@@ -46,13 +46,21 @@ class PendingRetry(NamedTuple):
         return OUTAGE if self.tries.how in (OUTAGE, STORE_OUTAGE) else "waiting"
 
     @property
+    def is_first_attempt(self) -> bool:
+        """Whether the record is ready for its first call, or in it. It is in the retry log only because of its key."""
+        tries = self.tries
+        is_running = tries.how in (RUNNING, ALONE) or bool(tries.lease)
+        has_failed = tries.calls > is_running or (tries.due_ms > 0 and not is_running)
+        return not has_failed and not self.place.among_dead_letters
+
+    @property
     def due_ms(self) -> int | None:
         """The time of the next attempt; None if it is due at once or is blocked."""
         return self.tries.due_ms if 0 < self.tries.due_ms < NEVER_MS else None
 
 
 def first_of_each_key(topic_partition: TopicPartition, retry_state: RetryLogState) -> list[PendingRetry]:
-    """Return the first waiting record of each key in the retry log of a partition."""
+    """Return the first waiting record of each key in the retry log of a partition, unless it has never failed."""
     firsts: dict[bytes | int, PendingRetry] = {}
     for waiting in retry_state.waiting():
         name = waiting.offset if waiting.key is None else waiting.key
@@ -61,7 +69,7 @@ def first_of_each_key(topic_partition: TopicPartition, retry_state: RetryLogStat
             firsts[name] = PendingRetry(topic_partition, waiting.offset, waiting.key, waiting.tries, waiting.place)
         else:
             firsts[name] = first._replace(behind=first.behind + 1)
-    return list(firsts.values())
+    return [first for first in firsts.values() if not first.is_first_attempt]
 
 
 class PendingRetries:

@@ -4,6 +4,8 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Hashable, Sequence
+from contextlib import aclosing
+from itertools import batched
 from typing import NamedTuple
 
 from ottla.common.concurrency import run_until_first_ends, wait_for_event
@@ -21,19 +23,17 @@ from ottla.retries.core.actions import (
 from ottla.retries.core.dead_letter_records import DeadLetterVerdict, FailureReason
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.handler_health import HandlerHealth
-from ottla.retries.core.log_cleaning import rewritten_records
 from ottla.retries.core.redrive import Redrive
-from ottla.retries.core.retry_log_records import FROM_SOURCE, RetryLogRecord, RetryRecordType, attempt_mark
+from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RecordLocation
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
+from ottla.retries.log_cleaner import LogCleaner
 from ottla.retries.ports import DueClock, OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.retries.retry_log import RetryLog
 from ottla.retries.wakeups import Wakeups
 
-CLEAN_MIN = 10_000
-"""The number of obsolete records in a retry log that makes cleaning it worthwhile."""
-MAX_UNCONFIRMED_WRITES = 500
+MAX_UNCONFIRMED_WRITES = 1000
 REFUSED_PAUSE_S = 60.0
 """How often writes that the cluster has refused are tried again."""
 
@@ -99,24 +99,25 @@ class ActionWriter:
         changed: Wakeups,
         clock: DueClock,
     ) -> None:
-        """The writer sets `changed` when the engine may have a new call for a handler."""
+        """The writer sets `changed` when the engine may have a new call for a handler, and when `written` grows."""
         self._source, self._topic_id, self._engine, self._buffered, self._health = partition
         self._retry_log = retry_log
         self._dead_letters = dead_letters
-        self._positions = positions
+        self._cleaner = LogCleaner(self._engine, retry_log, dead_letters, positions, clock)
         self._limited_log = limited_log
         self._changed = changed
-        self._clock = clock
         self.reasons: dict[int, FailureReason] = {}
         """Why each record was given up, by offset, until its dead letter is written."""
         self._to_write = asyncio.Event()
         self._written_to = -1  # The offset of our last confirmed resolution in the retry log.
         self._unconfirmed: dict[Hashable, int] = {}
         """The source offset of each key's last record whose copy was sent to the retry log and is not confirmed."""
+        self._unresolved: dict[bytes, int] = {}
+        """Likewise for the records that have succeeded."""
         self._refused = RefusedWrites()
-        self._is_writing = False  # From taking actions until the tail has seen `_written_to`.
-        self._settled = asyncio.Event()  # Set whenever `_is_writing` ends, and when `run` does.
-        self._redrives = 0  # Counts those of users. If one comes during a cleaning, nothing is deleted.
+        self.written = 0
+        """How many of the engine's actions are stored under our claim, or were refused."""
+        self._settled = asyncio.Event()  # Set whenever `written` grows, and when `run` ends.
         self._ended = False  # Whether `run` has ended. It never runs again.
 
     async def run(self, failed: asyncio.Future[None]) -> None:
@@ -131,9 +132,14 @@ class ActionWriter:
         """Write the engine's new actions."""
         self._to_write.set()
 
+    @property
+    def has_refused(self) -> bool:
+        """Whether writes wait because the cluster has refused them."""
+        return bool(self._refused)
+
     async def settle(self) -> bool:
         """Wait until no action is left. Returns False if `run` has ended."""
-        while not self._ended and (self._engine.has_actions or self._is_writing):
+        while not self._ended and self.written < self._engine.action_count:
             self._settled.clear()
             await self._settled.wait()
         return not self._ended
@@ -163,30 +169,34 @@ class ActionWriter:
         while True:
             key, redrive = await self._retry_log.next_redrive()
             self._engine.on_redrive(key, redrive)
-            self._redrives += 1
+            self._cleaner.note_redrive()
             if self._engine.has_actions:
                 self._to_write.set()
             self._changed.set()
 
     async def _write(self) -> None:
-        """Write the engine's actions in order, many at a time."""
+        """Write the engine's actions, and between them the portions of a cleaning."""
         while True:
-            refused: Sequence[RetryAction] = ()
             if not await wait_for_event(self._to_write, REFUSED_PAUSE_S if self._refused else None):
-                refused = self._refused.take()
-            self._to_write.clear()
-            self._is_writing = True
-            await self._write_actions(refused)
-            while actions := self._engine.take_actions():
-                for start in range(0, len(actions), MAX_UNCONFIRMED_WRITES):
-                    await self._write_actions(actions[start : start + MAX_UNCONFIRMED_WRITES])
-            obsolete = self._retry_log.length - 2 * self._engine.waiting  # A waiting record needs up to two.
-            if obsolete > CLEAN_MIN:
-                await self._clean()
+                await self._write_actions(self._refused.take())
+            await self._write_new_actions()
+            if self._cleaner.is_due:
+                async with aclosing(self._cleaner.clean()) as portions:
+                    async for _ in portions:
+                        await self._write_new_actions()
+
+    async def _write_new_actions(self) -> None:
+        """Write in order, many at a time."""
+        self._to_write.clear()
+        for actions in batched(self._engine.take_actions(), MAX_UNCONFIRMED_WRITES, strict=False):
+            await self._write_actions(actions)
             # Records that were written after another member's claim do not count.
             await self._retry_log.until_seen(self._written_to)
-            self._is_writing = False
+            self.written += len(actions)
             self._settled.set()
+            self._changed.set()
+        if self._engine.has_actions:
+            self._to_write.set()
 
     async def _write_actions(self, actions: Sequence[RetryAction]) -> None:
         sent: list[tuple[RetryAction, Awaitable[int]]] = []
@@ -195,7 +205,9 @@ class ActionWriter:
                 # This includes dead letters that are still being written.
                 await self._confirm(sent)
                 await self._collect_dead_letters(action)
-            elif self._refused and self._engine.key_of(action.offset) in self._refused:
+            elif isinstance(action, StoreForRetry) and not self._engine.needs(action.offset):
+                continue  # Its copy was refused, and then its call has succeeded.
+            elif self._is_behind_refused(action):
                 self._refused.add(self._engine.key_of(action.offset), action)
             else:
                 try:
@@ -203,6 +215,11 @@ class ActionWriter:
                 except OttlaError as error:
                     self._refuse(action, error)
         await self._confirm(sent)
+
+    def _is_behind_refused(self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> bool:
+        # A resolution depends on no refused write, and an acknowledgement may be confirmed right after it.
+        is_free = not self._refused or isinstance(action, ResolveRetry)
+        return not is_free and self._engine.key_of(action.offset) in self._refused
 
     def _refuse(
         self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters, error: OttlaError
@@ -253,6 +270,7 @@ class ActionWriter:
             self._changed.set()
         sent.clear()
         self._unconfirmed.clear()
+        self._unresolved.clear()
 
     async def _send(self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> Awaitable[int]:
         match action:
@@ -268,6 +286,9 @@ class ActionWriter:
                 )
             case ResolveRetry(offset, dead_letter, how, key):
                 mark = RetryLogRecord(RetryRecordType.RESOLVED, -1, offset, dead_letter, how=how)
+                if key is not None and how is Resolution.DONE:
+                    mark = mark._replace(after=self._unresolved.get(key, -1))
+                    self._unresolved[key] = offset
                 return await self._retry_log.begin_append(mark, key=key)
             case SendToDeadLetters(offset, tries, _, follows, unwanted):
                 reason = self.reasons.get(offset) or _reason(tries.reason, follows=follows, unwanted=unwanted)
@@ -289,35 +310,6 @@ class ActionWriter:
         self._changed.set()
         if back:
             await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, [redriven.dead_letter for redriven in back])
-
-    async def _clean(self) -> None:
-        """Write what still counts after a new claim, and delete everything before it."""
-        engine, retry_log = self._engine, self._retry_log
-        if not await self._positions.commit(engine.position(self._clock.now_ms())):
-            return
-        length = retry_log.length
-        # The user who redrove them may not have written this decision yet.
-        back = set(engine.redriven_dead_letters)
-        await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, sorted(back))
-        await retry_log.renew_claim(engine.position(self._clock.now_ms())[0])
-        if engine.redriven_dead_letters != back:
-            # More dead letters were redriven since. If their records were deleted now, they might be redriven twice.
-            return
-        last, redrives = -1, self._redrives
-        for copy in rewritten_records(engine):
-            if copy.place is not None:
-                record = (await read_copy(copy.place, retry_log, self._dead_letters))._replace(offset=copy.mark.offset)
-                last = await retry_log.append(copy.mark, record)
-                engine.on_copy_moved(copy.mark.offset, RecordLocation(last))
-            else:
-                last = await retry_log.append(copy.mark, key=copy.key, value=copy.value)
-        await retry_log.until_seen(last)
-        if self._redrives != redrives:
-            # The copies may be older than the last redrive.
-            return
-        await retry_log.clean()
-        retry_log.length -= length
-        engine.redriven_dead_letters.difference_update(back)
 
 
 def _reason(last: str, *, follows: bool, unwanted: bool) -> FailureReason:

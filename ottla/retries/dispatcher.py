@@ -12,12 +12,13 @@ A dispatcher serves one claim of its partition:
 1. `claim` appends a claim to the retry log, which fences the previous owner. It reads the log up to there, and builds
    the engine from it and from the group's commit.
 2. `run` writes the engine's actions in order, and watches the retry log for redrives and for a newer claim. Meanwhile,
-   the caller feeds records, begins calls, reports their results, and commits `position`.
+   the caller feeds records, begins calls, reports their results, and commits `position`. It never waits for the writer:
+   `barrier` and `has_written` say which results a commit covers.
 3. `settle` waits for the writes that the last commit needs, `leave` records an orderly end, and `close` frees memory.
 
 If `run` fails, the state of the retry log is unknown. The caller then drops this dispatcher, and claims again.
 
-A record's data stays in `buffered` until the record is finished or the retry log has a copy; then `fetch` reads it.
+A record's data stays in `buffered` until the record is finished or waits in the retry log; then `fetch` reads it.
 Events never await, so each of them must wake the writer if the engine has new actions.
 """
 
@@ -41,7 +42,7 @@ from ottla.retries.core.expiry import expires_at_ms
 from ottla.retries.core.finished_offsets import encode, is_reset
 from ottla.retries.core.handler_health import FAILING_KEYS, HandlerHealth
 from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
-from ottla.retries.core.partition_work import PartitionWork, RunningCall
+from ottla.retries.core.partition_work import PartitionWork, QueueLimit, RunningCall
 from ottla.retries.core.policy import Failure, Retry
 from ottla.retries.core.process_calls import PartitionCalls, ProcessCalls
 from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
@@ -123,9 +124,7 @@ class Dispatcher:
         self._engine = RetryEngine(settings.retry, RetryLogState(), 0, "", settings.limits)
         """An empty one until `claim`."""
         self.buffered = BufferedRecords()
-        self.has_memory = True
-        """Whether the caller has memory for more records."""
-        self._awaited_ms = 0  # The engine's `next_due_ms` at the last `_wake`. An earlier one needs another wake-up.
+        self._awaited_ms = 0  # The time for which `_wake` has set its timer. An earlier one needs another wake-up.
         self._hot_key_check_ms = 0
         self._longest_reason = 0
         self._changed = Wakeups(clock)
@@ -224,7 +223,20 @@ class Dispatcher:
             run = self._engine.begin_call(self._clock.now_ms())
         if self._engine.has_actions:
             self._writer.wake()
+        if run is None and self._engine.unblock_ms < self._awaited_ms:
+            self._changed.set()
         return run
+
+    def limit_reading(self, limit: QueueLimit | None) -> None:
+        """Say why the caller may feed no more records, or with None that it has memory for them."""
+        if limit is not self._engine.read_limit:
+            self._engine.read_limit = limit
+            self._changed.set()
+
+    @property
+    def is_unblocking(self) -> bool:
+        """Whether a limit holds records back that will not do so for long."""
+        return self._engine.unblock_ms != NEVER_MS and not self._writer.has_refused
 
     @property
     def next_batch_size(self) -> int:
@@ -247,7 +259,8 @@ class Dispatcher:
         wake()
         # While all handlers are busy, or after the last call, nobody calls `begin_call`. So wake once for each due
         # time.
-        due_ms = self._awaited_ms = self._engine.next_due_ms
+        unblock_ms = self._engine.unblock_ms
+        due_ms = self._awaited_ms = min(self._engine.next_due_ms, unblock_ms if unblock_ms > now_ms else NEVER_MS)
         self._changed.set_at(due_ms if due_ms > now_ms else NEVER_MS)
 
     def buffered_record(self, offset: int) -> Record | None:
@@ -256,7 +269,10 @@ class Dispatcher:
 
     async def fetch(self, offset: int) -> Record:
         """Read a record from the retry log, as it was in the source. Raises RecordGoneError."""
-        return await self._writer.fetch(offset)
+        record = await self._writer.fetch(offset)
+        if self._engine.needs(offset):
+            self.buffered.keep((record,))
+        return record
 
     def on_handler_chosen(self, offset: int, number: int) -> None:
         """Report which of the topic's handlers a filter has chosen for a running record."""
@@ -265,9 +281,10 @@ class Dispatcher:
     def on_success(self, offset: int) -> None:
         """Report that a record was handled."""
         self._engine.on_success(offset)
-        self.buffered.release((offset,))
         if self._engine.has_actions:
-            self._writer.wake()
+            self._writer.release_if_stored(offset)
+        else:
+            self.buffered.release((offset,))
         if self._engine.next_due_ms < self._awaited_ms:
             # The key's next record is due at a time that `_wake` does not know.
             self._changed.set()
@@ -275,8 +292,7 @@ class Dispatcher:
     def on_late_success(self, offset: int, attempt: int) -> bool:
         """Report that a call has succeeded after it had ended. Returns False if that does not finish the record."""
         is_finished = self._engine.on_late_success(offset, attempt)
-        self._writer.release_if_stored(offset)
-        self._changed.set()
+        self._on_call_ended(offset)
         return is_finished
 
     def end_if_done(self, offset: int) -> bool:
@@ -287,13 +303,17 @@ class Dispatcher:
 
     def _skip(self, offset: int) -> None:
         self._engine.on_skip(offset)
-        self.buffered.release((offset,))
-        self._signal_change()
+        self._on_call_ended(offset)
+
+    def _on_call_ended(self, offset: int) -> None:
+        self._writer.release_if_stored(offset)
+        # The time of the next action may have changed.
+        self._changed.set()
 
     def on_hand_over(self, offset: int, lease: str, left_ms: int) -> None:
         """Leave a running call to the next owner, which waits for its result for `left_ms`."""
         self._engine.on_hand_over(offset, lease, self._clock.now_ms() + left_ms)
-        self._signal_change()
+        self._on_call_ended(offset)
 
     def take_leased(self) -> dict[int, Attempts]:
         """Return the calls that the last owner has handed over. Call it after `claim` and after each `feed`."""
@@ -359,14 +379,12 @@ class Dispatcher:
                 f"`{command_line('ottla retries list {}', group)}` shows the records, "
                 f"`{command_line('ottla retries give-up {}', group)}` ends the wait",
             )
-        self._writer.release_if_stored(offset)
-        # The time of the next action may have changed.
-        self._changed.set()
+        self._on_call_ended(offset)
         return next_ms
 
     def await_acknowledgment(self, offset: int) -> None:
         """Report that the handler has returned and will settle the record later. Others may be handled meanwhile."""
-        stuck = self._engine.await_acknowledgment(offset, has_memory=self.has_memory)
+        stuck = self._engine.await_acknowledgment(offset)
         if stuck:
             self.limited_log.write(
                 logging.WARNING,
@@ -394,7 +412,7 @@ class Dispatcher:
         """Report that a record was not handled, and that this does not count as an attempt."""
         if not self.end_if_done(offset):
             self._engine.on_cancel(offset)
-            self._signal_change()
+            self._on_call_ended(offset)
 
     def on_abandon(self, offset: int, reason: FailureReason, *, alone: bool, max_attempts: int = 0) -> None:
         """Report that a record's consumer ended without a result for it.
@@ -408,7 +426,7 @@ class Dispatcher:
         now_ms = self._clock.now_ms()
         if self._engine.on_abandon(offset, now_ms, alone=alone, max_attempts=max_attempts, reason=str(reason)):
             self._writer.reasons[offset] = reason
-        self._signal_change()
+        self._on_call_ended(offset)
 
     def must_be_delivered_alone(self, offset: int, max_attempts: int) -> bool:
         """Return what `HandlerCall.alone` would be for a running record if it had `max_attempts` attempts."""
@@ -462,7 +480,7 @@ class Dispatcher:
     @property
     def room(self) -> int:
         """How many more records the dispatcher accepts."""
-        return self._engine.room if self.has_memory else 0
+        return self._engine.room
 
     @property
     def state(self) -> PartitionState:
@@ -490,6 +508,17 @@ class Dispatcher:
             if self._calls is not None:
                 self._calls.leave()
             self._retry_log.close()
+
+    def barrier(self) -> int:
+        """Return a number for `has_written`, which stands for the writes that the results so far need."""
+        barrier = self._engine.prepare_commit()
+        if self._engine.has_actions:
+            self._writer.wake()
+        return barrier
+
+    def has_written(self, barrier: int) -> bool:
+        """Return whether a commit of `position` now makes the results before a barrier durable."""
+        return self._writer.written >= barrier
 
     async def settle(self) -> bool:
         """Wait until everything is written that the last commit needs. Returns False if `run` has ended, so that this

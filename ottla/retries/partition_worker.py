@@ -11,6 +11,7 @@ from ottla.common.concurrency import cancelled_by_us, wait_for_event
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries import topic_names
+from ottla.retries.core.partition_work import QueueLimit
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.dispatcher import Dispatcher, DispatchSettings, PartitionState
 from ottla.retries.outage import Outage, is_outage
@@ -135,7 +136,7 @@ class PartitionWorker:
     def limit_memory(self, *, has_memory: bool) -> None:
         """Set whether the partition may hold more records."""
         if self.dispatcher is not None:
-            self.dispatcher.has_memory = has_memory
+            self.dispatcher.limit_reading(None if has_memory else QueueLimit.READ_AHEAD)
 
     @property
     def busy(self) -> int:

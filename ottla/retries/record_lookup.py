@@ -2,12 +2,14 @@
 
 import asyncio
 from collections import OrderedDict
+from collections.abc import Callable
 from typing import Protocol
 
 from ottla.records.record import Record
 from ottla.retries.ports import Logs, RecordGoneError
 
 CACHE_BYTES = 4 << 20
+"""A budget may allow more."""
 READ_RECORDS, MIN_READ_BYTES, MAX_READ_BYTES = 16, 16 << 10, 256 << 10
 """A read aims at this many records. Many partitions share little memory, so more would be evicted before their turn."""
 RECORD_BYTES, HEADER_BYTES = 300, 150
@@ -32,7 +34,16 @@ class RecordLookup:
     usually needed next.
     """
 
-    def __init__(self, logs: Logs, topic: str, partition: int, budget: CacheBudget | None = None) -> None:
+    def __init__(
+        self,
+        logs: Logs,
+        topic: str,
+        partition: int,
+        budget: CacheBudget | None = None,
+        extract: Callable[[Record], Record | None] = lambda record: record,
+    ) -> None:
+        """`extract` returns what is wanted of a stored record, with the same offset, or None if nothing is."""
+        self._extract = extract
         self._logs = logs
         self._topic = topic
         self._partition = partition
@@ -54,22 +65,24 @@ class RecordLookup:
         return self._cache[offset]
 
     async def _read(self, offset: int) -> Record:
-        read_bytes = self._read_bytes
+        read_bytes, cache_bytes = self._read_bytes, CACHE_BYTES
         if self._budget is not None:
             # The budget does not count reads in progress, and on a slow node every partition has one.
             read_bytes = max(min(read_bytes, self._budget.partition_share), MIN_READ_BYTES)
+            # The budget leaves all caches a quarter of the shares, however much the other records take.
+            cache_bytes = max(cache_bytes, self._budget.partition_share // 4)
         records = await self._logs.read(self._topic, self._partition, offset, read_bytes)
-        if not records or records[0].offset != offset:
+        if not records or records[0].offset != offset or (wanted := self._extract(records[0])) is None:
             raise RecordGoneError(f"{self._topic}-{self._partition} has no record at offset {offset} any more")
         self._read_bytes = min(max(READ_RECORDS * size_of(records[0]), MIN_READ_BYTES), MAX_READ_BYTES)
-        for record in records:
-            if record.offset not in self._cache:
+        for stored in records:
+            if stored.offset not in self._cache and (record := self._extract(stored)) is not None:
                 self._cache[record.offset] = record
                 self.size += size_of(record)
-        while self.size > CACHE_BYTES:
+        while self.size > cache_bytes:
             self.size -= size_of(self._cache.popitem(last=False)[1])
         self._report_size()
-        return records[0]
+        return wanted
 
     def clear(self) -> None:
         """Empty the cache."""

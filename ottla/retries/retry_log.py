@@ -14,7 +14,7 @@ from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.redrive import read as read_redrive
-from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, copy_headers, original, read
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, copied_record, copy_headers, read
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.ports import FencedError, Logs, NewRecord
@@ -30,7 +30,7 @@ class RetryLog:
         self._logs = logs
         self._topic = topic
         self._partition = partition
-        self._copies = RecordLookup(logs, topic, partition, cache_budget)
+        self._copies = RecordLookup(logs, topic, partition, cache_budget, copied_record)
         self._tail = logs.follow(topic, partition)
         self._fetched: deque[Record] = deque()  # Read from the tail, and not looked at yet.
         self._seen_to = -1  # The last offset that `next_redrive` has passed. It only grows.
@@ -132,7 +132,7 @@ class RetryLog:
 
     async def record(self, at: int) -> Record:
         """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""
-        return original(await self._copies.record(at))
+        return await self._copies.record(at)
 
     async def next_redrive(self) -> tuple[bytes | None, Redrive]:
         """Wait for the next dead letters that a user redrives, and return them with their key. Raises FencedError."""

@@ -94,7 +94,7 @@ class AssignedPartitions:
     @property
     def are_settled(self) -> bool:
         """Return whether no record is being processed and all offsets are committed."""
-        return not any(worker.busy or worker.position() for worker in self.workers)
+        return not any(each.busy or each.position() or self._commits.has_acks(each.dispatcher) for each in self.workers)
 
     @property
     def have_start_positions(self) -> bool:

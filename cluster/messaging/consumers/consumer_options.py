@@ -58,7 +58,7 @@ class ConsumerOptions(NamedTuple):
                 in_memory_for="5s" if self.by_key else "8760h",
             ),
             # The client is told that its acknowledgements are committed.
-            HandlerLimits(self.max_records, exact_commits=True),
+            HandlerLimits(self.max_records, exact_commits=True, moves_blocking_keys=self.by_key),
             by_key=self.by_key,
             dead_letter_expired=self.dead_letter_expired,
         )

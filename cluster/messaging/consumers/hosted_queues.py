@@ -17,7 +17,7 @@ from ottla.cluster.messaging.consumers.pull_service import PullService
 from ottla.cluster.metrics.positions import HostedGroups, HostedWork, Job
 from ottla.cluster.metrics.reports import POSITIONS_MAX, oldest_jobs
 from ottla.errors import OttlaError
-from ottla.retries.core.partition_work import CALLS_MAX
+from ottla.retries.core.partition_work import CALLS_MAX, QueueLimit
 from ottla.retries.record_lookup import RecordLookup
 
 KEYS_MAX_WAIT_S = 1.0
@@ -45,7 +45,10 @@ class HostedQueues:
                     return groups
                 if partition.knows_its_jobs:
                     offsets = {delivery.record.offset for delivery in consumer.records.with_clients(partition)}
-                    groups.setdefault(name, []).append(HostedWork(topic, number, partition.dispatcher.work(offsets)))
+                    work = partition.dispatcher.work(offsets)
+                    if consumer.records.leases is not None and consumer.limit.is_spent:
+                        work = replace(work, limit=QueueLimit.LEASES)
+                    groups.setdefault(name, []).append(HostedWork(topic, number, work))
         return groups
 
     async def hosted_jobs(self, group: str) -> list[Job]:

@@ -26,6 +26,7 @@ from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.core.expiry import expires_at_ms
+from ottla.retries.core.partition_work import QueueLimit
 from ottla.retries.core.policy import Failure
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
@@ -38,6 +39,8 @@ READ_AHEAD_RECORDS = 100
 """With this many undelivered records in memory, the partition reads on only if all of them wait for their keys."""
 FETCH_AHEAD_BYTES = 64 << 10
 """How many bytes a partition reads from its retry log before they are delivered. Hundreds of records may be due."""
+UNFETCHED_MAX = 500
+"""How many calls may wait for that."""
 MAX_WITHHELD_PER_STEP = 100
 """How many expired or undecodable records one `deliver` handles, so that it does not block the event loop."""
 
@@ -96,6 +99,10 @@ class ReadyPartitions(Protocol):
 
     def mark_ready(self, in_flight: InFlightRecords, /) -> None:
         """Add a partition that may have records."""
+        ...
+
+    def note_progress(self) -> None:
+        """Note that a partition may have something to commit."""
         ...
 
 
@@ -157,8 +164,10 @@ class InFlightRecords:
     @property
     def is_exhausted(self) -> bool:
         """Return whether there is certainly nothing to deliver now, so that Pull may send an empty response."""
-        has_read_all = self._reader.is_at_end or not self._has_room
-        return self._closed or (self._found_nothing and has_read_all and self.dispatcher.running == self.busy)
+        dispatcher = self.dispatcher
+        has_read_all = self._reader.is_at_end or not dispatcher.room
+        is_idle = self._found_nothing and dispatcher.running == self.busy and not dispatcher.is_unblocking
+        return self._closed or (has_read_all and is_idle)
 
     def wake(self) -> None:
         """Tell the client's queue, the feeding task and `drain` that something has changed."""
@@ -168,6 +177,8 @@ class InFlightRecords:
         self._changed.set()
         if not self._closed:
             self._queue.mark_ready(self)
+        elif not self._is_drained:
+            self._queue.note_progress()
 
     def deliver(self, max_records: int, max_bytes: int) -> list[DeliveredRecord]:
         """Return the next records, which are now in flight.
@@ -207,6 +218,8 @@ class InFlightRecords:
             if self._fetched:
                 call, record = self._fetched.popleft()
                 self._fetched_bytes -= size_of(record)
+            elif len(self._unfetched) >= UNFETCHED_MAX:
+                break
             elif (new_call := self.dispatcher.begin_call()) is None:
                 if not self._found_nothing:
                     self._found_nothing = True
@@ -411,20 +424,25 @@ class InFlightRecords:
 
     @property
     def _held_bytes(self) -> int:
-        return self.dispatcher.buffered.size + self.dispatcher.waiting_bytes + self._fetched_bytes
+        return self.dispatcher.buffered.size + self.dispatcher.waiting_bytes
 
     @property
     def _has_read_ahead(self) -> bool:
         """Return whether enough records are in memory. The rest of a backlog stays in the log."""
         if self._leases is not None and not self._knows_earlier_calls:
             return False
-        undelivered = len(self.dispatcher.buffered.by_offset) - len(self.deliveries)
-        return undelivered >= READ_AHEAD_RECORDS and not self._found_nothing
+        return self._undelivered >= READ_AHEAD_RECORDS and not self._found_nothing
 
     @property
-    def _has_room(self) -> bool:
-        dispatcher = self.dispatcher
-        return bool(dispatcher.room) and dispatcher.buffered.size < PARTITION_BYTES and self._is_within_budget
+    def _undelivered(self) -> int:
+        return len(self.dispatcher.buffered.by_offset) - len(self.deliveries)
+
+    def _update_read_limit(self) -> None:
+        # Records in flight alone do not stop the reading: the client's limits and the node's budget bound those.
+        if self.dispatcher.buffered.size >= PARTITION_BYTES and self._undelivered > 0:
+            self.dispatcher.limit_reading(QueueLimit.READ_AHEAD)
+        else:
+            self.dispatcher.limit_reading(None if self._is_within_budget else QueueLimit.MEMORY)
 
     @property
     def _is_within_budget(self) -> bool:
@@ -436,7 +454,8 @@ class InFlightRecords:
             while self._has_read_ahead:
                 self._changed.clear()
                 await self._changed.wait()
-            while not self._has_room:
+            self._update_read_limit()
+            while not self.dispatcher.room:
                 if self.dispatcher.report_hot_key():
                     self._queue.counters.hot_keys += 1
                 self._changed.clear()
@@ -444,6 +463,7 @@ class InFlightRecords:
                     self._check_stall()
                     self._memory.wake_later(self._consumer, self._changed)
                 await self._changed.wait()
+                self._update_read_limit()
             self._memory.forget(self._consumer, self._changed)
             self.dispatcher.feed(self._admitted(await self._reader.advance()))
             self.dispatcher.skip_to(self._reader.position)

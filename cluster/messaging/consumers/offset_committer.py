@@ -1,6 +1,7 @@
 """Commits the offsets of a consumer's partitions, together with their acknowledgements."""
 
 import asyncio
+from collections import deque
 from collections.abc import Collection, Sequence
 from uuid import UUID
 
@@ -31,6 +32,34 @@ class OffsetCommitRefusedError(OttlaError):
     code = ErrorCode.STALE_MEMBER_EPOCH
 
 
+class _UncommittedAcks:
+    """The acknowledgements of one claimed partition, in the order of their arrival.
+
+    An acknowledged record may be in the retry log, which must say that it is resolved before a commit covers it.
+    """
+
+    def __init__(self, partition: Dispatcher) -> None:
+        self._partition = partition
+        self.new: list[str] = []
+        self._unwritten: deque[tuple[int, list[str]]] = deque()  # With their barriers.
+        self.written: list[str] = []
+
+    def advance(self) -> None:
+        """Move those to `written` that the next commit covers."""
+        if self.new:
+            self._unwritten.append((self._partition.barrier(), self.new))
+            self.new = []
+        while self._unwritten and self._partition.has_written(self._unwritten[0][0]):
+            self.written += self._unwritten.popleft()[1]
+
+    def all(self) -> list[str]:
+        """Return all of them."""
+        return [*self.written, *(ack_id for _, ack_ids in self._unwritten for ack_id in ack_ids), *self.new]
+
+    def __bool__(self) -> bool:
+        return bool(self.new or self._unwritten or self.written)
+
+
 class OffsetCommitter:
     """Commits positions during `run_offset_commits`, and reports the acknowledgements they cover."""
 
@@ -51,8 +80,7 @@ class OffsetCommitter:
         self._changed = asyncio.Event()
         # Only one commit at a time: if one overtook another, the group's position would go back.
         self._committing = asyncio.Lock()
-        self._uncommitted: dict[Dispatcher, list[str]] = {}
-        """The acknowledgements of each claimed partition, in the order of their arrival."""
+        self._uncommitted: dict[Dispatcher, _UncommittedAcks] = {}
         self._acked: list[str] = []
         self._lost: list[str] = []
         self.topic_ids: dict[str, UUID] = {}
@@ -69,9 +97,15 @@ class OffsetCommitter:
         """Return whether there are changes that `run_offset_commits` has not processed yet."""
         return self._changed.is_set()
 
+    def has_acks(self, partition: Dispatcher | None) -> bool:
+        """Return whether acknowledgements of a partition wait for their commit."""
+        return partition is not None and bool(self._uncommitted.get(partition))
+
     def add_ack(self, partition: Dispatcher, ack_id: str) -> None:
         """Report an acknowledgement as soon as a committed position covers it."""
-        self._uncommitted.setdefault(partition, []).append(ack_id)
+        if (acks := self._uncommitted.get(partition)) is None:
+            acks = self._uncommitted[partition] = _UncommittedAcks(partition)
+        acks.new.append(ack_id)
 
     def add_late_ack(self, ack_id: str) -> None:
         """Report an acknowledgement that came too late."""
@@ -82,7 +116,8 @@ class OffsetCommitter:
 
         They count only if the final position, which covers them all, was `committed`.
         """
-        (self._acked if committed else self._lost).extend(self._uncommitted.pop(partition, ()))
+        if acks := self._uncommitted.pop(partition, None):
+            (self._acked if committed else self._lost).extend(acks.all())
 
     def take_outcomes(self) -> tuple[list[str], list[str]]:
         """Return the acknowledgements that were committed or came too late since the last call."""
@@ -135,30 +170,27 @@ class OffsetCommitter:
             await asyncio.sleep(min(factor * (loop.time() - began_s), PAUSE_MAX_S))
 
     async def _commit_changes(self, workers: Collection[PartitionWorker]) -> None:
-        """Commit all changed positions in one request."""
-        written: list[tuple[PartitionWorker, Dispatcher, int]] = []
-        for worker in tuple(workers):
-            if (partition := worker.dispatcher) is not None:
-                # An acknowledged record may be in the retry log, which must say that it is resolved.
-                acks = len(self._uncommitted.get(partition, ()))
-                if not acks or await partition.settle():
-                    written.append((worker, partition, acks))
+        """Commit all changed positions in one request.
+
+        It waits for no retry log, so that one partition cannot delay the others. A write there schedules a commit.
+        """
         async with self._committing:
-            changed: list[tuple[PartitionWorker, Dispatcher, int, PartitionOffset]] = []
-            for worker, partition, acks in written:
-                if worker.dispatcher is partition:
-                    position = worker.position()
-                    if position is None:
-                        self._confirm_acks(partition, acks)
+            changed: list[tuple[PartitionWorker, Dispatcher, PartitionOffset]] = []
+            for worker in workers:
+                if (partition := worker.dispatcher) is not None:
+                    if acks := self._uncommitted.get(partition):
+                        acks.advance()
+                    if (position := worker.position()) is None:
+                        self._confirm_acks(partition)
                     else:
-                        changed.append((worker, partition, acks, PartitionOffset(*worker.source[1:], *position)))
+                        changed.append((worker, partition, PartitionOffset(*worker.source[1:], *position)))
             if not changed:
                 return
             codes = await self._commit([offset for *_, offset in changed])
-            for (worker, partition, acks, offset), code in zip(changed, codes, strict=True):
+            for (worker, partition, offset), code in zip(changed, codes, strict=True):
                 if not code:
                     worker.on_commit(offset[2:])
-                    self._confirm_acks(partition, acks)
+                    self._confirm_acks(partition)
         if ErrorCode.STALE_MEMBER_EPOCH in codes:
             # A rebalance has raised the member's epoch. The client may send nothing that causes another commit.
             await asyncio.sleep(PAUSE_MAX_S)
@@ -170,8 +202,8 @@ class OffsetCommitter:
             positions = [each._replace(metadata=with_tag(each.metadata, self.tags[each[:2]])) for each in positions]
         return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S, topic_ids)
 
-    def _confirm_acks(self, partition: Dispatcher, count: int) -> None:
-        """Report the first acknowledgements of a partition. Later ones have arrived during the commit."""
-        acks = self._uncommitted.get(partition, [])
-        self._acked += acks[:count]
-        del acks[:count]
+    def _confirm_acks(self, partition: Dispatcher) -> None:
+        """Report the acknowledgements that were written when the commit began."""
+        if acks := self._uncommitted.get(partition):
+            self._acked += acks.written
+            acks.written = []

@@ -87,12 +87,13 @@ class OutstandingRecords:
         """Add a partition that may have a record to deliver."""
         self._ready.add(partition, self._priority(partition))
         # Records that went to the retry log or the dead letters have moved the committed offset, too.
-        self._commit_and_wake_stream()
+        self.note_progress()
 
     def _priority(self, partition: InFlightRecords) -> int:
         return self._priorities.get(partition.dispatcher.source.topic, 0)
 
-    def _commit_and_wake_stream(self) -> None:
+    def note_progress(self) -> None:
+        """Commit soon, and wake the client's stream."""
         self._commits.schedule_commit()
         self._consumer_changed.set()
 
@@ -240,7 +241,7 @@ class OutstandingRecords:
                         self._commits.add_late_ack(ack_id)
             finally:
                 partition.wake()
-        self._commit_and_wake_stream()
+        self.note_progress()
 
     def nack(self, ack_id: str, after_ms: int, reason: FailureReason, *, reject: bool, max_deliveries: int = 0) -> None:
         """Deliver a record again after a delay, or make it a dead letter."""
@@ -249,26 +250,26 @@ class OutstandingRecords:
             ack_id, after_ms, reason, reject=reject, max_deliveries=max_deliveries
         ):
             self._commits.add_late_ack(ack_id)
-        self._commit_and_wake_stream()
+        self.note_progress()
 
     def nack_too_large(self, record: DeliveredRecord, reason: str) -> None:
         """Count a record that exceeds the client's maximum size as a failed delivery."""
         self._partitions[self._key_of(record.ack_id)].nack_too_large(record, reason)
-        self._commit_and_wake_stream()
+        self.note_progress()
 
     def return_unprocessed(self, ack_id: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
         partition = self._partitions.get(self._key_of(ack_id))
         if partition is not None:
             partition.return_unprocessed(ack_id)
-            self._commit_and_wake_stream()
+            self.note_progress()
 
     def miss_deadline(self, ack_id: str, max_deliveries: int, *, alone: bool) -> None:
         """Count a record whose lease has expired like one of a disconnected client."""
         partition = self._partitions.get(self._key_of(ack_id))
         if partition is not None:
             partition.miss_deadline(ack_id, max_deliveries, alone=alone)
-            self._commit_and_wake_stream()
+            self.note_progress()
 
     def return_held_record(self) -> None:
         """Return the record that waits for the next response, because no further record will be sent."""

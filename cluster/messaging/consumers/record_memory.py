@@ -23,7 +23,7 @@ from ottla.retries.record_lookup import RecordLookup
 log = get_logger("consumers")
 
 PARTITION_BYTES = 8 << 20
-"""The memory for the buffered records of one partition in one consumer."""
+"""A partition with this much in memory reads on only if all of it is in flight."""
 
 
 class GroupConsumer(NamedTuple):

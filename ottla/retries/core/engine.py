@@ -12,8 +12,8 @@ The life of one record (`key_queue.py` defines the states):
 3. After `on_failure`, it waits until its next attempt is due. A short wait happens in memory. For a long one, or after
    several attempts, the record and all later ones of its key are copied to the retry log (`StoreForRetry`). When
    `on_write` confirms the copy, the group can commit beyond the record, so other keys are not held up.
-4. Each attempt at a record in the retry log is written there before the handler is called (`StoreAttempt`). A success
-   resolves the record in the retry log (`ResolveRetry`), and then the next record of its key may run.
+4. Each retry of a record in the retry log is written there before the handler is called (`StoreAttempt`). A success
+   resolves the record there (`ResolveRetry`). The records behind it get their first attempt without waiting for either.
 5. A record is given up when it has used its attempts, and another key has succeeded since its first failure. Without
    such a success, the failures may be an outage, and the record is retried until `outage_timeout` (`AttemptLimit`).
    It is copied to the dead-letter topic (`SendToDeadLetters`). After that write, it is resolved and its key continues,
@@ -27,7 +27,8 @@ First attempts are not logged, so a crash during one leaves no suspect. If sever
 suspect nor a new committed offset, the next one handles SERIAL_RECORDS records one at a time, and logs each attempt.
 
 A node does not run the handlers, so it counts no crashes. It reports a client that disconnects with records in flight
-to `on_abandon`. That, too, can make a record go alone, but only in its client's stream (`HandlerCall.alone`).
+to `on_abandon`. That, too, can make a record go alone, but only in its client's stream (`HandlerCall.alone`). A node
+also copies keys that have not failed, if they hold others back (`blocking_keys.py`).
 
 A client of Pull may still work on a record when its call has ended here. If it then succeeds (`on_late_success`), the
 record is finished, but its key waits for a newer call that is running. A call can also move to the next owner of the
@@ -55,6 +56,7 @@ from ottla.retries.core.actions import (
 )
 from ottla.retries.core.attempt_limit import AttemptLimit, is_proven
 from ottla.retries.core.attempts import CRASHES_BEFORE_ALONE, Attempts
+from ottla.retries.core.blocking_keys import BlockingKeys
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.held_records import HeldRecords
@@ -67,8 +69,15 @@ from ottla.retries.core.key_queue import (
     AfterDeadLetter,
     PendingRecord,
 )
-from ottla.retries.core.key_scheduler import WAITING_MAX, HandlerLimits, KeyScheduler
-from ottla.retries.core.partition_work import CALLS_MAX, LISTING_BYTES, PartitionWork, RunningCall, work_fields
+from ottla.retries.core.key_scheduler import WAITING_MAX, WATCHED_CALLS, HandlerLimits, KeyScheduler
+from ottla.retries.core.partition_work import (
+    CALLS_MAX,
+    LISTING_BYTES,
+    PartitionWork,
+    QueueLimit,
+    RunningCall,
+    work_fields,
+)
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.pending_writes import PendingWrites
 from ottla.retries.core.policy import Failure, Retry
@@ -84,6 +93,8 @@ SERIAL_RECORDS = 2000
 """How many records are handled one by one after crashes whose cause is unknown."""
 CLAIMS_BEFORE_SERIAL = 2
 """That begins after this many claims of the partition at the same committed offset, without an orderly end."""
+BACKLOG_ACTIONS = 500
+"""While so many actions wait, no retry begins. Acknowledgements would wait for the attempts of all due records."""
 
 
 class RetryEngine:
@@ -121,10 +132,10 @@ class RetryEngine:
         )
         serial_records = min(self._limits.window, SERIAL_RECORDS) if self._is_in_app and has_unexplained_crashes else 0
         self._calls = calls or PartitionCalls()
-        self._scheduler = KeyScheduler(self._limits, self._health, self._calls, serial_records)
-        self._moves = RecordMoves(
-            retry.after_exhaustion, retry_state, self._records, self._progress, self._writes, self._scheduler
-        )
+        watched_calls = WATCHED_CALLS if self._is_in_app else 0
+        self._scheduler = KeyScheduler(self._limits, self._health, self._calls, serial_records, watched_calls)
+        parts = retry_state, self._records, self._progress, self._writes, self._scheduler
+        self._moves = RecordMoves(retry.after_exhaustion, *parts, copies_running=self._limits.moves_blocking_keys)
         self._moves.restore()
         self._leased = retry_state.leased()  # The calls that the last owner has handed over, until `take_leased`.
         self._leased_until_ms = 0
@@ -134,13 +145,16 @@ class RetryEngine:
         """The highest offset outside of the retry log with an earlier owner's attempt."""
         self._first_attempts = FirstAttempts(self._records, self._moves)
         self._held = HeldRecords(self._progress, self._scheduler) if self._limits.exact_commits else None
+        self._blocking = BlockingKeys(self._progress, self._first_attempts, self._moves)
+        self.read_limit: QueueLimit | None = None
+        """Why the caller may fetch no more records, if it is short of memory."""
 
     # Actions.
 
     def begin_call(self, now_ms: int) -> HandlerCall | None:
         """Return the next call of the handler, if one may begin now."""
         first_attempts, held = self._first_attempts, self._held
-        if self._health.is_outage or (held and self._progress.is_full):
+        if self._health.is_outage or (held is not None and self._progress.is_full):
             first_attempts.move_all()
         while True:
             if (self._attempt_logged or self._scheduler.has_keys) and (call := self._begin_queued(now_ms)):
@@ -148,6 +162,8 @@ class RetryEngine:
             if held and held.release_next():
                 continue
             if not first_attempts.waiting or not self._calls.has_slot(self._limits.concurrency):
+                if self._limits.moves_blocking_keys:
+                    self._blocking.on_idle(self.limit, now_ms)
                 return None
             if self._limits.together:
                 self._scheduler.allow_next_in_batch(first_attempts.move_next().queue)
@@ -175,8 +191,9 @@ class RetryEngine:
     def _begin_queued(self, now_ms: int) -> HandlerCall | None:
         if self._attempt_logged:
             return self._call(self._attempt_logged.popleft())
-        while (record := self._scheduler.next_record(now_ms)) is not None:
-            if self._held and self._held.hold(record):
+        actions = self._writes.actions
+        while (record := self._scheduler.next_record(now_ms, may_retry=len(actions) < BACKLOG_ACTIONS)) is not None:
+            if self._held is not None and self._held.hold(record):
                 continue
             if record.tries.crashes:
                 # A crash reports no failure, so the limit is checked here.
@@ -224,6 +241,11 @@ class RetryEngine:
         """Whether `take_actions` would return actions."""
         return bool(self._writes.actions)
 
+    @property
+    def action_count(self) -> int:
+        """The number of all actions so far, taken or not."""
+        return self._writes.count
+
     def advance_to(self, now_ms: int) -> None:
         """Advance the time, so that `next_due_ms` is later than `now_ms` even if `begin_call` was not called."""
         self._scheduler.advance_to(now_ms)
@@ -234,9 +256,25 @@ class RetryEngine:
         return self._scheduler.next_due_ms
 
     @property
+    def unblock_ms(self) -> int:
+        """When `begin_call` may move keys that hold others back, if it is called then."""
+        return self._blocking.check_ms
+
+    @property
+    def limit(self) -> QueueLimit | None:
+        """The limit that keeps records from a free slot."""
+        if self._scheduler.has_ready_keys or self._first_attempts.waiting:
+            return None
+        if not self._calls.has_slot(self._limits.concurrency):
+            return None
+        if self._held and self._progress.is_full:
+            return QueueLimit.RANGES
+        return QueueLimit.UNFINISHED if self._is_full else self.read_limit
+
+    @property
     def room(self) -> int:
         """How many more records the engine accepts."""
-        if self._is_full:
+        if self._is_full or self.read_limit is not None:
             return 0
         return self._limits.window - self._progress.needed
 
@@ -271,6 +309,7 @@ class RetryEngine:
             oldest=self._records.oldest_retry(offset),
             in_progress=len(in_progress),
             retrying=self._records.count_retries(in_progress, now_ms),
+            limit=self.limit or "",
         )
 
     def running_call(self, offset: int) -> RunningCall:
@@ -423,12 +462,12 @@ class RetryEngine:
     def _finish(self, record: PendingRecord) -> None:
         records = record.queue.records
         successor = records[1] if len(records) > 1 else None
-        if record.stage is IN_RETRY_LOG or record.logged_tries is not None:
-            # The retry log shows an attempt without a result. After a crash, the next owner would blame this record.
+        if record.stage is not IN_MEMORY or record.logged_tries is not None:
+            # The next owner would run the copy, or blame the record for an attempt without a result.
             self._writes.resolve(record, Resolution.DONE)
-        if record.stage is IN_MEMORY or (successor is not None and successor.stage is IN_RETRY_LOG):
-            # Usually a record in the retry log stays until `on_write` confirms its ResolveRetry. If the key's next
-            # record is there, too, that is not necessary: its call waits for its StoreAttempt, which is written later.
+        if record.stage is IN_MEMORY or (successor is not None and record.stage is successor.stage is IN_RETRY_LOG):
+            # Usually a record in the retry log stays until `on_write` confirms its ResolveRetry, or a commit could
+            # finish the key's next record first. If that one is there, too, it is only finished by a later write.
             self._moves.remove_finished(record)
 
     def _end_unsuccessful(self, offset: int) -> PendingRecord:
@@ -463,7 +502,7 @@ class RetryEngine:
         if failure.expires_ms is not None and record.dead_letter == FROM_SOURCE:
             pause_ms = min(pause_ms, max(0, failure.expires_ms - now_ms))
         record.tries = record.tries._replace(due_ms=now_ms + pause_ms)
-        if failure.must_log or record.stage is IN_RETRY_LOG or record.logged_tries is not None:
+        if failure.must_log or record.stage is not IN_MEMORY or record.logged_tries is not None:
             self._writes.note_attempts(record)
         self._wait_until_due(record)
         return False
@@ -472,23 +511,20 @@ class RetryEngine:
         """Return what distinguishes the record's key from those of other partitions."""
         return (id(self), record.offset) if record.queue.key is None else record.queue.key
 
-    def await_acknowledgment(self, offset: int, *, has_memory: bool) -> int:
+    def await_acknowledgment(self, offset: int) -> int:
         """Record that the handler has returned, and settles the record later.
 
         Returns 0, unless such records fill the engine and nothing else can run. Then it returns their number.
-
-        Args:
-            has_memory: Whether more may be fetched.
         """
         self._first_attempts.move_all()
         scheduler = self._scheduler
         scheduler.await_acknowledgment(self._records[offset])
-        return scheduler.unacknowledged if scheduler.is_idle and (self._is_full or not has_memory) else 0
+        return scheduler.unacknowledged if scheduler.is_idle and not self.room else 0
 
     def on_cancel(self, offset: int) -> None:
         """Record that a call has ended without an attempt, for example because the client never got the record."""
         record = self._end_unsuccessful(offset)
-        if record.stage is IN_RETRY_LOG or record.logged_tries is not None:
+        if record.stage is not IN_MEMORY or record.logged_tries is not None:
             self._writes.note_attempts(record)
         self._wait_until_due(record)
 
@@ -542,10 +578,10 @@ class RetryEngine:
                 self._health.forget(self._key_identity(record))
                 self._moves.on_dead_letter_written(record, follows=action.follows)
 
-    def on_copy_moved(self, offset: int, place: RecordLocation) -> None:
+    def on_copy_moved(self, offset: int, before: RecordLocation, place: RecordLocation) -> None:
         """Record that a record was copied within the retry log."""
         record = self._records.get(offset)
-        if record is not None and record.stage is IN_RETRY_LOG:
+        if record is not None and record.place == before:
             record.place = place
 
     def on_redrive(self, key: bytes | None, redrive: Redrive) -> None:
@@ -557,7 +593,14 @@ class RetryEngine:
         """Move the unfinished records to the retry log if a commit could not list the finished ones between them."""
         if self._progress.is_full and not self._limits.exact_commits:
             self._first_attempts.move_all()
-            self._moves.store_all()
+            self._moves.store_keys(lambda _: True)
+
+    def prepare_commit(self) -> int:
+        """Return how many actions must be written before a commit makes the results of all calls so far durable."""
+        if self._limits.moves_blocking_keys and self._progress.may_overflow:
+            self._blocking.move(QueueLimit.RANGES)
+            return self._writes.count
+        return self._writes.results_count
 
     def close(self) -> None:
         """Release memory; the engine is not used afterwards."""
@@ -571,21 +614,23 @@ class RetryEngine:
         return self._moves.redriven_dead_letters
 
     def in_retry_log(self) -> Iterator[RetryingRecord]:
-        """Return the records that wait in the retry log, in the order of the source."""
+        """Return the records that wait in the retry log, in its order, each as it is when it is asked for."""
         return self._records.in_retry_log()
 
     def attempt_marks(self) -> Iterator[RetryLogRecord]:
         """Return the attempts at records that are not in the retry log."""
         return self._records.attempt_marks()
 
-    def closed_keys(self) -> Sequence[tuple[bytes, int]]:
+    def closed_keys(self) -> Iterator[tuple[bytes, int]]:
         """Return the keys whose new records go to the dead letters, as in `RetryLogState.closed`."""
         return self._records.closed_keys()
 
     def needs(self, offset: int) -> bool:
-        """Return whether a record's data in the source is still needed: to handle it, or to copy it elsewhere."""
+        """Return whether a record's data is still needed in memory: to handle it, or to copy it elsewhere."""
         record = self._records.get(offset)
-        return offset in self._first_attempts if record is None else record.stage is not IN_RETRY_LOG
+        return (
+            offset in self._first_attempts if record is None else record.stage is not IN_RETRY_LOG or record.is_running
+        )
 
     def is_finished(self, offset: int) -> bool:
         """Return whether a record is known to be finished."""
@@ -610,6 +655,8 @@ class RetryEngine:
 
     def hot_key(self) -> tuple[bytes, int] | None:
         """Return the key that has most of the unfinished records, with their number, if that leaves slots unused."""
+        if self._limits.moves_blocking_keys and self.read_limit is QueueLimit.READ_AHEAD:
+            return None
         queue = max(self._records.queues(), key=lambda queue: len(queue.records), default=None)
         if queue is None or queue.key is None or not self._calls.has_slot(self._limits.concurrency):
             return None

@@ -76,6 +76,11 @@ class FinishedOffsets:
         return len(self._end_of)
 
     @property
+    def end(self) -> int:
+        """The end of the last range, or `low`."""
+        return max(self._start_of, default=self.low)
+
+    @property
     def spans(self) -> Sequence[OffsetRange]:
         """The ranges beyond `low`, sorted."""
         return [OffsetRange(start, end) for start, end in sorted(self._end_of.items())]

@@ -13,6 +13,9 @@ class HeldRecords:
         self._scheduler = scheduler
         self._held: dict[int, PendingRecord] = {}  # By offset, in the order in which they were held.
 
+    def __bool__(self) -> bool:
+        return bool(self._held)
+
     def hold(self, record: PendingRecord) -> bool:
         """Hold a record that the scheduler has chosen, if necessary. Returns whether it is held."""
         if (

@@ -17,7 +17,7 @@ class RecordStage(Enum):
     IN_MEMORY = 0
     """Only in the source topic, so the group must not commit an offset beyond it."""
     COPYING = 1
-    """The same, but its copy is being written to the retry log. Its state is WAITING or GIVEN_UP."""
+    """The same, but its copy is being written to the retry log. No call begins meanwhile, but one may run or end."""
     IN_RETRY_LOG = 2
     """At `place`, in the retry log or, after a redrive, in the dead-letter topic. The group may commit beyond it."""
 
@@ -98,6 +98,11 @@ class PendingRecord(msgspec.Struct, eq=False):
     def is_running(self) -> bool:
         """Whether a call has begun and not ended."""
         return self.state in (STARTING, RUNNING, UNACKNOWLEDGED)
+
+    @property
+    def is_retry(self) -> bool:
+        """Whether it has been called before. A record can also be in the retry log only because of its key."""
+        return self.tries.calls > 0 or self.dead_letter != FROM_SOURCE
 
     @property
     def is_busy(self) -> bool:

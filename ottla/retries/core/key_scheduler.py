@@ -23,6 +23,9 @@ from ottla.retries.core.process_calls import PartitionCalls
 NEVER_MS = 1 << 62
 WAITING_MAX = 100_000
 """The maximum number of unfinished records, each of about a kilobyte; beyond it, the partition stops fetching."""
+WATCHED_CALLS = 100
+"""An app logs this many first attempts at records in the retry log after each claim. The committed offset has passed
+these records, so nothing else would show that one of them ends every process that gets to it."""
 
 
 class HandlerLimits(NamedTuple):
@@ -36,6 +39,8 @@ class HandlerLimits(NamedTuple):
     """One call gets many records. Several may have the same key, unless the key is in the retry log."""
     exact_commits: bool = False
     """Records are held back before a commit could not list all finished ones."""
+    moves_blocking_keys: bool = False
+    """Keys that hold others back go to the retry log, even while their records run (`blocking_keys.py`)."""
 
 
 class KeyScheduler:
@@ -43,23 +48,32 @@ class KeyScheduler:
 
     Args:
         serial_records: This many records of the source are handled one by one, and each attempt is logged first.
+        watched_calls: This many first attempts at records in the retry log are logged.
     """
 
     def __init__(
-        self, limits: HandlerLimits, health: HandlerHealth, calls: PartitionCalls, serial_records: int
+        self,
+        limits: HandlerLimits,
+        health: HandlerHealth,
+        calls: PartitionCalls,
+        serial_records: int,
+        watched_calls: int,
     ) -> None:
         self._limits = limits
         self._health = health
         self._calls = calls
         self._serial_records = serial_records  # How many are left to handle one by one. It only falls.
+        self._watched_calls = watched_calls  # Likewise.
         # A key may be queued although it cannot run any more, so `next_record` checks each one again.
-        self._ready: deque[KeyQueue] = deque()  # The keys that are due, and do not use the retry log.
-        self._ready_retries: deque[KeyQueue] = deque()  # Those that do.
+        self._ready: deque[KeyQueue] = deque()  # The keys that are due, except for the following.
+        self._ready_retries: list[tuple[int, int, int, KeyQueue]] = []
+        """Those with a retry from the retry log: a heap of (due second, offset, tie-breaker, key). Delays have a
+        jitter, so in their exact order each retry would need a read of its own."""
         self._urgent: deque[KeyQueue] = deque()  # Those that a user wants tried now. They go first.
         self._retries_turn = False  # It alternates while `_ready_retries` has keys.
         self._due: list[tuple[int, int, KeyQueue]] = []  # A heap of (due time, tie-breaker, key).
         self._numbers = count()
-        self._running_retries = 0  # The slots of records in the retry log.
+        self._running_retries: set[int] = set()  # The offsets of retries from the retry log that have a slot.
         self.unacknowledged = 0
         """The number of records whose handlers have returned without settling them."""
         self._suspect: KeyQueue | None = None  # Its record waits to run alone. Meanwhile no other key is chosen.
@@ -81,15 +95,19 @@ class KeyScheduler:
         if len(queue.records) > 1 and not queue.uses_retry_log:
             self._ready.appendleft(queue)
 
-    def next_record(self, now_ms: int) -> PendingRecord | None:
-        """Return a record that may be handled now; `take_slot` then takes its slot."""
+    def next_record(self, now_ms: int, *, may_retry: bool) -> PendingRecord | None:
+        """Return a record that may be handled now; `take_slot` then takes its slot.
+
+        Args:
+            may_retry: Whether it may be a retry from the retry log.
+        """
         if self._due:
             self.advance_to(now_ms)
         if self._suspect is not None:
             return self._next_alone(self._suspect, now_ms)
         if not self._calls.may_begin or self._calls.running >= self._slots:
             return None
-        while (queue := self._choose()) is not None:
+        while (queue := self._choose(may_retry=may_retry)) is not None:
             record = self._next_of_key(queue)
             if record is None or record.tries.due_ms > now_ms:
                 continue
@@ -120,11 +138,14 @@ class KeyScheduler:
         assert record.state is WAITING, (record.offset, record.state)
         record.state, record.began_ms = STARTING, now_ms
         self._calls.add_running()
-        if record.stage is IN_RETRY_LOG:
-            self._running_retries += 1
+        if record.stage is IN_RETRY_LOG and record.is_retry:
+            self._running_retries.add(record.offset)
             return True
         if self._serial_records:
-            self._serial_records -= 1
+            self._serial_records -= record.stage is IN_MEMORY
+            return True
+        if self._watched_calls and record.stage is IN_RETRY_LOG:
+            self._watched_calls -= 1
             return True
         return record.tries.crashes > 0
 
@@ -147,11 +168,15 @@ class KeyScheduler:
     @property
     def is_idle(self) -> bool:
         """Whether no record is being handled or could be handled now."""
-        return not (self._calls.running or self._ready or self._ready_retries)
+        return not (self._calls.running or self.has_ready_keys)
+
+    @property
+    def has_ready_keys(self) -> bool:
+        """Whether a key may be waiting only for a slot."""
+        return bool(self._ready or self._ready_retries)
 
     def _free_slot(self, record: PendingRecord) -> None:
-        if record.stage is IN_RETRY_LOG:
-            self._running_retries -= 1
+        self._running_retries.discard(record.offset)
         self._calls.end_call()
         if record.blocks_other_calls:
             self.allow_other_calls(record)
@@ -187,25 +212,28 @@ class KeyScheduler:
         return self._due[0][0] if self._due else NEVER_MS
 
     def _push(self, queue: KeyQueue) -> None:
-        (self._ready_retries if queue.uses_retry_log else self._ready).append(queue)
+        if queue.uses_retry_log and queue.records and (first := queue.records[0]).is_retry:
+            heappush(self._ready_retries, (first.tries.due_ms // 1000, first.offset, next(self._numbers), queue))
+        else:
+            self._ready.append(queue)
 
     @property
     def _slots(self) -> int:
         is_paused = self._health.is_outage and not self._urgent
         return 1 if is_paused or self._serial_records else self._limits.concurrency
 
-    def _choose(self) -> KeyQueue | None:
-        """Choose the next key. Keys in the retry log get at most half of the slots, because their handlers may fail
-        slowly.
+    def _choose(self, *, may_retry: bool) -> KeyQueue | None:
+        """Choose the next key. Retries from the retry log get at most half of the slots, because their handlers may
+        fail slowly.
         """
         if self._urgent:
             return self._urgent.popleft()
-        if not self._ready_retries:
+        if not (may_retry and self._ready_retries):
             return self._ready.popleft() if self._ready else None
-        retries_may = self._running_retries < max(1, self._limits.concurrency // 2)
+        retries_may = len(self._running_retries) < max(1, self._limits.concurrency // 2)
         self._retries_turn = not self._retries_turn
         if retries_may and (self._retries_turn or not self._ready):
-            return self._ready_retries.popleft()
+            return heappop(self._ready_retries)[-1]
         return self._ready.popleft() if self._ready else None
 
     def _next_of_key(self, queue: KeyQueue) -> PendingRecord | None:

@@ -1,6 +1,10 @@
 """Rewrites what still counts in the retry log after a new claim, so that everything before the claim can be deleted.
 
 The retry log cannot be compacted by key, and one record that waits for months would retain everything after it.
+
+Rewriting 100,000 records takes seconds, so the engine continues, and its actions are written between the steps. That is
+safe because the old records count until the last step is stored, and each step has the state of its own moment: a
+record that has finished is left out, and the actions that follow a step are written after it.
 """
 
 from collections.abc import Iterator
@@ -22,21 +26,26 @@ class RewrittenRecord(NamedTuple):
     place: RecordLocation | None = None
 
 
-def rewritten_records(engine: RetryEngine) -> Iterator[RewrittenRecord]:
-    """Return the records to write, in order; the caller sets the new claim in them. Nothing else may be written
-    meanwhile. If dead letters were redriven meanwhile, the old records must stay.
+def rewriting_steps(engine: RetryEngine) -> Iterator[list[RewrittenRecord]]:
+    """Return the records to write, in order; the caller sets the new claim in them.
+
+    No action may be written within a step. If a user redrives dead letters before the end, the old records must stay.
     """
     for waiting in engine.in_retry_log():
         facts = waiting.offset, waiting.dead_letter, waiting.tries
-        if not waiting.place.among_dead_letters:
-            yield RewrittenRecord(waiting.key, attempt_mark(RetryRecordType.IN_RETRY_LOG, *facts), place=waiting.place)
-            continue
-        back = Redrive((RedrivenRecord(waiting.offset, waiting.dead_letter, waiting.place.at),))
-        yield RewrittenRecord(waiting.key, RetryLogRecord(RetryRecordType.REDRIVE), back.value())
-        yield RewrittenRecord(waiting.key, attempt_mark(RetryRecordType.ATTEMPT, *facts))
+        if waiting.place.among_dead_letters:
+            back = Redrive((RedrivenRecord(waiting.offset, waiting.dead_letter, waiting.place.at),))
+            yield [
+                RewrittenRecord(waiting.key, RetryLogRecord(RetryRecordType.REDRIVE), back.value()),
+                RewrittenRecord(waiting.key, attempt_mark(RetryRecordType.ATTEMPT, *facts)),
+            ]
+        else:
+            mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, *facts)
+            yield [RewrittenRecord(waiting.key, mark, place=waiting.place)]
     for mark in engine.attempt_marks():
-        yield RewrittenRecord(None, mark)
+        yield [RewrittenRecord(None, mark)]
     for key, read_to in engine.closed_keys():
-        yield RewrittenRecord(key, RetryLogRecord(RetryRecordType.RESOLVED, how=Resolution.CLOSED))
+        step = [RewrittenRecord(key, RetryLogRecord(RetryRecordType.RESOLVED, how=Resolution.CLOSED))]
         if read_to != NOT_YET:
-            yield RewrittenRecord(key, RetryLogRecord(RetryRecordType.REDRIVE), Redrive(read_to=read_to).value())
+            step.append(RewrittenRecord(key, RetryLogRecord(RetryRecordType.REDRIVE), Redrive(read_to=read_to).value()))
+        yield step

@@ -9,6 +9,7 @@ keys: whoever may describe a group can read its commits.
 
 import re
 from collections.abc import Iterable
+from enum import StrEnum
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -24,7 +25,23 @@ _NUMBER = r"(\d{1,18})"
 _OLDEST = re.compile(f";oldest={_NUMBER}")
 _LEASED = re.compile(f";leased_until={_NUMBER}")
 _COUNTS = re.compile(f";work={_NUMBER},{_NUMBER},{_NUMBER}")
+_LIMIT = re.compile(";limit=([a-z-]{1,20})")
 _CALL = re.compile(f";call={_NUMBER},{_NUMBER},{_NUMBER}")
+
+
+class QueueLimit(StrEnum):
+    """A limit that can keep jobs from idle workers. docs/reference/limits.md has the values."""
+
+    RANGES = "ranges"
+    """Of records that are finished out of order."""
+    READ_AHEAD = "read-ahead"
+    """The memory of one partition on a node, or that of an app."""
+    UNFINISHED = "unfinished"
+    """The number of records in memory and in the retry log."""
+    MEMORY = "memory"
+    """The group's share of a node's memory."""
+    LEASES = "leases"
+    """The number and size of the records that the clients of Pull have."""
 
 
 class RunningCall(NamedTuple):
@@ -52,6 +69,8 @@ class PartitionWork(Struct, frozen=True, array_like=True, gc=False):
     """The last deadline of the leases that the owner has left to the next one."""
     has_owner: bool = True
     """False if nobody reads the partition or has a lease in it."""
+    limit: str = ""
+    """The `QueueLimit` that holds jobs back, if any. It is text, because a later release may know more of them."""
 
 
 def work_fields(work: PartitionWork, calls: Iterable[RunningCall] = ()) -> str:
@@ -61,6 +80,8 @@ def work_fields(work: PartitionWork, calls: Iterable[RunningCall] = ()) -> str:
         fields.append(f";leased_until={work.leased_until_ms}")
     if work.in_progress is not None:
         fields.append(f";work={work.passed},{work.in_progress},{work.retrying}")
+    if work.limit:
+        fields.append(f";limit={work.limit}")
     return "".join((*fields, *(f";call={began_ms},{offset},{attempt}" for began_ms, offset, attempt in calls)))
 
 
@@ -74,7 +95,7 @@ def work_in(offset: int, metadata: str) -> PartitionWork | None:
     if finished_offsets.is_reset(offset, metadata):
         return None
     in_retry_log = retry_summary.read(metadata).waiting
-    oldest, leased, counts = (pattern.search(metadata) for pattern in (_OLDEST, _LEASED, _COUNTS))
+    oldest, leased, counts, limit = (pattern.search(metadata) for pattern in (_OLDEST, _LEASED, _COUNTS, _LIMIT))
     return PartitionWork(
         offset=offset,
         passed=int(counts[1]) if counts else finished_count(offset, metadata),
@@ -83,6 +104,7 @@ def work_in(offset: int, metadata: str) -> PartitionWork | None:
         in_progress=int(counts[2]) if counts else None,
         retrying=int(counts[3]) if counts else None,
         leased_until_ms=int(leased[1]) if leased else 0,
+        limit=limit[1] if limit else "",
     )
 
 

@@ -1,8 +1,8 @@
 """The unfinished records of a partition, by offset and by key."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
-from ottla.retries.core.key_queue import IN_MEMORY, IN_RETRY_LOG, KeyQueue, PendingRecord
+from ottla.retries.core.key_queue import IN_MEMORY, KeyQueue, PendingRecord
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RetryingRecord
 
@@ -128,9 +128,10 @@ class PendingRecords:
     # Required contents of the retry log.
 
     def in_retry_log(self) -> Iterator[RetryingRecord]:
-        """Return the records that wait in the retry log, in the order of the source."""
-        for offset, record in sorted(self._records.items()):
-            if record.stage is IN_RETRY_LOG and record.place is not None:
+        """Return the records that wait in the retry log, in its order, each as it is when it is asked for."""
+        places = {offset: record.place.at for offset, record in self._records.items() if record.place is not None}
+        for offset in sorted(places, key=places.__getitem__):
+            if (record := self._records.get(offset)) is not None and record.place is not None:
                 mark = attempt_mark(
                     RetryRecordType.IN_RETRY_LOG, offset, record.dead_letter, record.logged_tries or record.tries
                 )
@@ -138,15 +139,13 @@ class PendingRecords:
 
     def attempt_marks(self) -> Iterator[RetryLogRecord]:
         """Return the attempts at records that are not in the retry log."""
-        for offset, record in sorted(self._records.items()):
+        for record in [record for record in self._records.values() if record.stage is IN_MEMORY]:
             tries = record.logged_tries or record.tries
-            if record.stage is IN_MEMORY and tries.calls:
-                yield attempt_mark(RetryRecordType.ATTEMPT, offset, record.dead_letter, tries)
+            if tries.calls and record.stage is IN_MEMORY and record.offset in self._records:
+                yield attempt_mark(RetryRecordType.ATTEMPT, record.offset, record.dead_letter, tries)
 
-    def closed_keys(self) -> Sequence[tuple[bytes, int]]:
+    def closed_keys(self) -> Iterator[tuple[bytes, int]]:
         """Return the keys whose new records go to the dead letters, as in `RetryLogState.closed`."""
-        return [
-            (queue.key, queue.read_to)
-            for queue in self._queues.values()
-            if queue.after_dead_letter is not None and queue.key is not None
-        ]
+        for queue in [queue for queue in self._queues.values() if queue.after_dead_letter is not None]:
+            if queue.after_dead_letter is not None and queue.key is not None:
+                yield queue.key, queue.read_to

@@ -1,13 +1,16 @@
 """Moves records between the source, the retry log and the dead letters, so that each key keeps its order."""
 
+from collections.abc import Callable
 from itertools import takewhile
 
 from ottla.retries.core.attempts import NOT_YET, UNTRIED
 from ottla.retries.core.key_queue import (
+    COPYING,
     GIVEN_UP,
     IN_MEMORY,
     IN_RETRY_LOG,
     RESOLVING,
+    RUNNING,
     WAITING,
     AfterDeadLetter,
     KeyQueue,
@@ -34,7 +37,10 @@ class RecordMoves:
         progress: SourceProgress,
         writes: PendingWrites,
         scheduler: KeyScheduler,
+        *,
+        copies_running: bool,
     ) -> None:
+        self._copyable_states = (WAITING, GIVEN_UP, RUNNING) if copies_running else (WAITING, GIVEN_UP)
         self._after = after
         self._retry_state = retry_state
         self._records = records
@@ -78,19 +84,19 @@ class RecordMoves:
     def store_and_schedule(self, queue: KeyQueue) -> None:
         """Move the records in memory to the retry log if their key is there.
 
-        Then schedule the key. While one of them is busy, none moves, because a later record must not reach the retry
-        log before an earlier one: see `RetryLogState.has_left_source`.
+        Then schedule the key. While one of them cannot move, none does, because a later record must not reach the
+        retry log before an earlier one: see `RetryLogState.has_left_source`.
         """
         in_memory = [record for record in queue.records if record.stage is IN_MEMORY] if queue.uses_retry_log else []
-        if not any(record.is_busy for record in in_memory):
+        if all(record.state in self._copyable_states for record in in_memory):
             for record in in_memory:
                 self._writes.store_for_retry(record)
         self.schedule(queue)
 
-    def store_all(self) -> None:
-        """Move the records of all keys to the retry log."""
+    def store_keys(self, is_chosen: Callable[[KeyQueue], bool]) -> None:
+        """Move the records of some keys to the retry log."""
         for queue in self._records.queues():
-            if queue.records and queue.after_dead_letter is None:
+            if queue.records and not queue.uses_retry_log and queue.after_dead_letter is None and is_chosen(queue):
                 queue.uses_retry_log = True
                 self.store_and_schedule(queue)
 
@@ -112,19 +118,21 @@ class RecordMoves:
         record.stage, record.place = IN_RETRY_LOG, place
         self._records.note_retry(record.offset)
         self._progress.release(record.offset)
+        if record.is_busy:
+            return
         if record.pending_redrive is not None:
             redriven, record.pending_redrive = record.pending_redrive, None
             _reset_for_redrive(record, redriven)
         if record.state is GIVEN_UP:
             self._writes.send_to_dead_letters(record, follows=False)
-        else:
+        elif record is record.queue.records[0] or record.queue.after_dead_letter is not None:
             self.schedule(record.queue)
 
     def remove_finished(self, record: PendingRecord) -> None:
         """Remove a finished record, so that the next record of its key may run."""
         queue = record.queue
         self._records.remove(record)
-        if record.stage is IN_MEMORY:
+        if record.stage is not IN_RETRY_LOG:
             self._progress.release(record.offset)
         if record.pending_redrive is not None:
             self._add_redriven(record.pending_redrive, queue.key)
@@ -147,7 +155,8 @@ class RecordMoves:
         self._retry_state.note_given_up(record.offset)
         earlier = takewhile(lambda other: other is not record, record.queue.records)
         overtakes = any(other.stage is IN_MEMORY and other.state is not RESOLVING for other in earlier)
-        if record.stage is IN_MEMORY and (overtakes or self._after is AfterExhaustion.BLOCK):
+        needs_copy = record.stage is IN_MEMORY and (overtakes or self._after is AfterExhaustion.BLOCK)
+        if needs_copy or record.stage is COPYING:
             record.state = GIVEN_UP
             record.queue.uses_retry_log = True
             self.store_and_schedule(record.queue)

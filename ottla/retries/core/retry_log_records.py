@@ -87,8 +87,8 @@ class RetryLogRecord(NamedTuple):
     lease: str = ""
     done: int = 0
     after: int = -1
-    """The source offset of the key's previous record, if its copy was not acknowledged yet. This copy counts only if
-    that one is in the log, too.
+    """The source offset of the key's previous record, if its copy or its resolution was not acknowledged yet. A copy
+    counts only if that record is in the log, too, and a resolution only if that record no longer waits.
     """
     group: str = ""
     version: int = 1
@@ -150,6 +150,12 @@ def original(copy: Record) -> Record:
     text = dict(copy.headers).get(TIMESTAMP) or b""
     timestamp_ms = int(text) if _INTEGER.fullmatch(text) and -(2**63) <= int(text) < 2**63 else copy.timestamp_ms
     return copy._replace(timestamp_ms=timestamp_ms, headers=unescape(with_retry_headers(copy.headers)))
+
+
+def copied_record(stored: Record) -> Record | None:
+    """Return `original` for a record of the retry log, or None if it is no copy."""
+    is_copy = dict(with_retry_headers(stored.headers)).get(f"{PREFIX}kind") == RetryRecordType.IN_RETRY_LOG.encode()
+    return original(stored) if is_copy else None
 
 
 def read(headers: Sequence[Header]) -> RetryLogRecord | None:

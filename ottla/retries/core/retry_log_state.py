@@ -159,6 +159,9 @@ class RetryLogState:
         if mark.how == Resolution.ORPHANED:
             self.orphans.pop(mark.offset, None)
             return
+        if (before := self._waiting.get(mark.after)) is not None and before.dead_letter == FROM_SOURCE:
+            # The append before it has failed. If this one counted, that record would run again after a later one.
+            return
         waiting = self._waiting.get(mark.offset)
         if waiting is not None and waiting.dead_letter == mark.dead_letter:
             del self._waiting[mark.offset]

@@ -9,6 +9,8 @@ from ottla.retries.core.finished_offsets import FinishedOffsets, decode, encode
 
 SPANS_MAX = 300
 """This many ranges of finished records beyond the committed offset fit into a commit's metadata, with room to spare."""
+SPANS_SURE = 500
+"""More may not fit, if the offsets are far apart."""
 
 
 class SourceProgress:
@@ -105,6 +107,16 @@ class SourceProgress:
     def is_full(self) -> bool:
         """Whether a commit may soon be unable to list all finished records."""
         return self._finished.count >= SPANS_MAX
+
+    @property
+    def may_overflow(self) -> bool:
+        """Whether a commit may be unable to list all finished records now. Calls in progress can cause that."""
+        return self._finished.count >= SPANS_SURE
+
+    @property
+    def finished_to(self) -> int:
+        """The offset after the last finished record."""
+        return self._finished.end
 
     def position(self) -> tuple[int, str]:
         """Return what to commit: the first unfinished offset, and as metadata the finished records beyond it."""

@@ -41,4 +41,4 @@ def test_without_a_limit_the_listeners_do_not_reduce_each_others_shares() -> Non
     assert KafkaLimits.of(NodeConfig(), shares) == KafkaLimits()
     assert shares.grpc_queue == (4 << 30, 4 << 30, 32 * MIB, 1 << 30)
     assert (shares.grpc_requests_bytes, shares.http_bodies_bytes) == (256 * MIB, 2 * 64 * MIB)
-    assert (shares.forwarded_bytes, shares.consumer_records_bytes) == (128 * MIB, 128 * MIB)
+    assert (shares.forwarded_bytes, shares.consumer_records_bytes) == (128 * MIB, 256 * MIB)

@@ -10,7 +10,7 @@ from ottla.app.app import App
 from ottla.app.handlers.message import Message
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
-from ottla.retries import action_writer, topic_names
+from ottla.retries import log_cleaner, topic_names
 from ottla.retries.core.finished_offsets import is_reset
 from ottla.retries.core.policy import AfterExhaustion
 from ottla.retries.ports import NewRecord
@@ -143,7 +143,7 @@ class OperatedHistory(History):
 @pytest.mark.level("ci")
 @pytest.mark.parametrize("part", range(PARTS))
 def test_no_record_is_lost(part: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
+    monkeypatch.setattr(log_cleaner, "CLEAN_MIN", 20)
     caplog.set_level(logging.CRITICAL, "ottla")
     for seed in seeds(HISTORIES)[part::PARTS]:
         play_and_check(OperatedHistory(seed), seed)
@@ -157,7 +157,7 @@ def test_no_record_is_lost(part: int, monkeypatch: pytest.MonkeyPatch, caplog: p
     ],
 )
 def test_a_rare_history(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
+    monkeypatch.setattr(log_cleaner, "CLEAN_MIN", 20)
     history = OperatedHistory(seed)
     simulate(history.play())
     history.check()

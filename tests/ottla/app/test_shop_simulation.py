@@ -14,7 +14,7 @@ from ottla.app.handlers.errors import DeadLetter
 from ottla.app.handlers.message import Message
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.records.key_partition import partition_for_key
-from ottla.retries import action_writer
+from ottla.retries import log_cleaner
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
 from tests.ottla.app.harness import Process
 from tests.ottla.app.shop_database import Order, ShopDatabase
@@ -203,7 +203,7 @@ class ShopHistory(Workers):
 
 @pytest.fixture(autouse=True)
 def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
+    monkeypatch.setattr(log_cleaner, "CLEAN_MIN", 20)
     logging.getLogger("ottla").setLevel(logging.CRITICAL + 1)
     yield
     logging.getLogger("ottla").setLevel(logging.NOTSET)

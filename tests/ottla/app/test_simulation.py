@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from ottla.retries import action_writer
+from ottla.retries import log_cleaner
 from ottla.retries.core.policy import AfterExhaustion
 from tests.support.app_history import History, play_and_check
 from tests.support.seeds import seeds
@@ -13,7 +13,7 @@ from tests.support.seeds import seeds
 
 @pytest.fixture(autouse=True)
 def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(action_writer, "CLEAN_MIN", 20)
+    monkeypatch.setattr(log_cleaner, "CLEAN_MIN", 20)
     logging.getLogger("ottla").setLevel(logging.CRITICAL + 1)
     yield
     logging.getLogger("ottla").setLevel(logging.NOTSET)

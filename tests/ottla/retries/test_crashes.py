@@ -2,7 +2,9 @@
 
 import pytest
 
+from ottla.retries.core.key_scheduler import WATCHED_CALLS
 from ottla.retries.core.policy import Failure, Retry
+from ottla.retries.core.retry_log_records import RetryRecordType
 from tests.ottla.retries.partitions import CrashError, Process
 
 MINUTE_MS = 60_000
@@ -54,3 +56,22 @@ def test_a_deployment_that_crashes_on_every_record_loses_none() -> None:
     process = Process(Retry(attempts=3), [[b"%d" % number for number in range(20)]], handle)
     process.run(90 * MINUTE_MS)
     assert (process.dead_letters, len(process.done)) == ([], 20)
+
+
+def test_a_record_that_crashes_its_process_is_found_far_behind_a_retry_of_its_key() -> None:
+    """Most first attempts are not logged there, and the committed offset has passed the record."""
+    bomb = 3 * WATCHED_CALLS
+
+    def handle(_key: bytes, now_ms: int) -> Failure | None:
+        if now_ms < MINUTE_MS:
+            return Failure(after_ms=MINUTE_MS)
+        if len(process.done) == bomb:
+            raise CrashError
+        return None
+
+    process = Process(Retry(attempts=3), [[b"key"] * (2 * bomb)], handle)
+    while process.crashes < 3:
+        process.run(process.now_ms + MINUTE_MS)
+    assert process.partitions[0].engine.attempts_of(bomb).crashes >= 2
+    logged = {mark.offset for _, mark in process.partitions[0].log if mark.kind is RetryRecordType.ATTEMPT}
+    assert bomb - 1 not in logged

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ottla.retries.core.key_scheduler import HandlerLimits
+from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
 from ottla.retries.core.policy import Retry
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher, DispatchSettings
@@ -18,7 +18,10 @@ async def test_changes_and_due_times_wake_the_executor_once_although_it_begins_n
     settings = DispatchSettings(Retry(), HandlerLimits())
     dispatcher = Dispatcher(SourcePartition("g", "t", 0), settings, Mock(), Mock(), Mock(), clock)
     # As at the end of a pause in an outage: the time stays due until a call begins.
-    dispatcher._engine, dispatcher._writer = Mock(next_due_ms=clock.now_ms() + 1000), Mock(run=lambda end: end)
+    dispatcher._engine, dispatcher._writer = (
+        Mock(next_due_ms=clock.now_ms() + 1000, unblock_ms=NEVER_MS),
+        Mock(run=lambda end: end),
+    )
     running = asyncio.create_task(dispatcher.run(wake, failed))
 
     async def wake_ups() -> int:

@@ -68,6 +68,17 @@ def test_each_key_keeps_its_order(rebalances: int, zombies_work: bool, together:
             raise AssertionError(f"seed {seed}: {error}") from None
 
 
+@pytest.mark.parametrize(("rebalances", "zombies_work"), [(0, True), (6, True), (6, False)])
+def test_each_key_keeps_its_order_while_a_node_moves_those_that_block(rebalances: int, zombies_work: bool) -> None:
+    for seed in seeds(50):
+        world = World(seed, RETRY, zombies_work=zombies_work, on_node=True)
+        try:
+            world.run(rebalances)
+            check(world)
+        except AssertionError as error:
+            raise AssertionError(f"seed {seed}: {error}") from None
+
+
 @pytest.mark.parametrize("after", AfterExhaustion)
 @pytest.mark.parametrize("rebalances", [0, 6])
 def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterExhaustion) -> None:
@@ -207,7 +218,7 @@ def test_only_the_failing_key_waits() -> None:
 def test_retries_leave_half_of_the_slots_to_others() -> None:
     retry_state = RetryLogState()
     for offset in range(40):
-        retry_state.read(offset, b"%d" % offset, RetryLogRecord(RetryRecordType.IN_RETRY_LOG, -1, offset))
+        retry_state.read(offset, b"%d" % offset, RetryLogRecord(RetryRecordType.IN_RETRY_LOG, -1, offset, attempts=1))
     engine = RetryEngine(RETRY, retry_state, 40, "")
     assert not begun(engine, 0)
     assert sum(isinstance(each, StoreAttempt) for each in engine.take_actions()) == 8

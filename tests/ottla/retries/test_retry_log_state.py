@@ -89,3 +89,13 @@ def test_a_copy_that_lacks_the_timestamp_header_has_the_original_timestamp_itsel
     source = Record(0, 5, b"ann", b"1", ())
     assert original(source._replace(timestamp_ms=9, headers=tuple(copy_headers(source)))) == source
     assert original(source) == source
+
+
+def test_a_resolution_does_not_count_if_that_of_the_record_before_it_is_missing() -> None:
+    retry_state = RetryLogState()
+    for offset in range(3):
+        retry_state.read(offset, b"key", RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=offset))
+    for offset, waiting in ((1, [0, 1, 2]), (0, [1, 2]), (1, [2])):
+        resolved = RetryLogRecord(RetryRecordType.RESOLVED, offset=offset, how="done", after=offset - 1)
+        retry_state.read(9, b"key", resolved)
+        assert [each.offset for each in retry_state.waiting()] == waiting

@@ -22,7 +22,8 @@ from ottla.retries.core.actions import (
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.finished_offsets import encode, is_reset
 from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
-from ottla.retries.core.log_cleaning import rewritten_records
+from ottla.retries.core.log_cleaning import rewriting_steps
+from ottla.retries.core.partition_work import QueueLimit
 from ottla.retries.core.policy import Failure, Retry
 from ottla.retries.core.process_calls import ProcessCalls
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
@@ -86,11 +87,12 @@ class Owner:
             replayed = [waiting.offset for waiting in world.retry_state().waiting() if waiting.offset >= committed]
             world.append(None, RetryLogRecord(RetryRecordType.RESET, self.claim), json.dumps(replayed).encode())
             world.committed = (committed, encode(committed, ()))
-        self.limits = HandlerLimits(world.rng.choice((1, 3)), window=20, together=world.together)
-        self.engine = RetryEngine(
-            *(world.retry, world.retry_state(), committed, metadata, self.limits), calls=ProcessCalls().join()
-        )
+        self.limits = HandlerLimits(world.rng.choice((1, 3)), 20, world.together, world.on_node, world.on_node)
+        calls = None if world.on_node else ProcessCalls().join()
+        self.engine = RetryEngine(world.retry, world.retry_state(), committed, metadata, self.limits, calls=calls)
+        self.cleaning: Iterator[None] | None = None
         self.seen = len(world.log)
+        self.redrives = 0
         self.read_to = committed
         self.running: list[HandlerCall] = []
         self.batch = range(0)
@@ -111,8 +113,13 @@ class Owner:
         while not self.batch and (run := engine.begin_call(world.now_ms)) is not None:
             self.running.append(run)
         self.appending.extend(engine.take_actions())
+        if world.on_node and rng.random() < 0.05:
+            engine.read_limit = None if engine.read_limit else QueueLimit.READ_AHEAD
         choice = rng.random()
-        if choice < 0.3:
+        if self.cleaning is not None and rng.random() < 0.5:
+            if next(self.cleaning, self) is self:
+                self.cleaning = None
+        elif choice < 0.3:
             self._fetch(rng.randint(1, 4))
         elif choice < 0.6 and self.running and (world.zombies_work or not self.is_zombie):
             self._call()
@@ -120,8 +127,8 @@ class Owner:
             self._append(self.appending.popleft())
         elif choice < 0.92:
             self._look()
-        elif choice < 0.94 and not self.appending and len(world.log) - world.log_start > CLEAN_FROM:
-            self._clean()
+        elif choice < 0.94 and self.cleaning is None and len(world.log) - world.log_start > CLEAN_FROM:
+            self.cleaning = self._clean()
         elif choice > 0.95:
             world.commit(self.generation, engine.position(0))
 
@@ -221,10 +228,11 @@ class Owner:
             theirs = mark.how != str(self.generation)
             if mark.kind is RetryRecordType.REDRIVE and mark.claim == self.claim and theirs:
                 self.engine.on_redrive(key, read_redrive(value))
+                self.redrives += 1
         self.seen = len(self.world.log)
 
-    def _clean(self) -> None:
-        """Rewrite the retry log and drop its old records. Another worker may claim the partition meanwhile."""
+    def _clean(self) -> Iterator[None]:
+        """Rewrite the retry log in steps, and drop its old records. Anything may happen between the steps."""
         world, engine = self.world, self.engine
         self._look()
         position = engine.position(0)
@@ -233,14 +241,18 @@ class Owner:
         world.settled |= engine.redriven_dead_letters
         world.append(None, RetryLogRecord(RetryRecordType.LEFT, self.claim))
         claim = self.claim = world.append(None, RetryLogRecord(RetryRecordType.CLAIM, offset=position[0]))
-        for copy in rewritten_records(engine):
-            mark = copy.mark._replace(claim=claim, how=copy.mark.how or str(self.generation))
-            at = world.append(copy.key, mark, copy.value)
-            if copy.mark.kind is RetryRecordType.IN_RETRY_LOG:
-                engine.on_copy_moved(copy.mark.offset, RecordLocation(at))
+        redrives = self.redrives
+        for step in rewriting_steps(engine):
+            for copy in step:
+                mark = copy.mark._replace(claim=claim, how=copy.mark.how or str(self.generation))
+                at = world.append(copy.key, mark, copy.value)
+                if copy.place is not None:
+                    engine.on_copy_moved(copy.mark.offset, copy.place, RecordLocation(at))
             if world.rng.random() < 0.02:
                 world.rebalance()
-        if world.claim == claim:
+            yield
+        self._look()
+        if world.claim == claim and self.redrives == redrives:
             world.log_start = claim
 
 
@@ -294,10 +306,13 @@ class World:
         together: bool = False,
         deadly: bool = False,
         outages: int = 0,
+        on_node: bool = False,
     ) -> None:
         """zombies_work: whether a worker that has lost the partition still runs handlers; it appends in any case.
         deadly: some handlers kill their process. outages: number of periods in which all handlers fail.
+        on_node: the owners are nodes, which are often short of memory, and then move keys that have not failed.
         """
+        self.on_node = on_node
         self.zombies_work = zombies_work
         self.together = together
         self.rng = random.Random(seed)

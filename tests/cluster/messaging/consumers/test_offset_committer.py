@@ -20,7 +20,7 @@ pytestmark = pytest.mark.virtual_time
 
 def finished_worker() -> Mock:
     """Return a worker whose first record is finished."""
-    return Mock(source=("g", "t", 0), position=lambda: (1, ""), dispatcher=AsyncMock())
+    return Mock(source=("g", "t", 0), position=lambda: (1, ""), dispatcher=Mock())
 
 
 @pytest.mark.parametrize("codes", [[0], [ErrorCode.STALE_MEMBER_EPOCH, 0]], ids=["at once", "after a rebalance"])
