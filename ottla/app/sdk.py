@@ -108,6 +108,7 @@ class SdkCluster:
             max_poll_interval_ms=int(BLOCKED_MAX_S * 1000) + SESSION_MS,
             rebalance_timeout_ms=self._drain_ms + COMMIT_MS,
         )
+        member.last_poll.is_watched = False
         return await member.with_placeholders().start()
 
     async def publish(

@@ -141,6 +141,7 @@ class Consumer:
             self._reader,
             self._view,
             self._background,
+            self.last_poll,
             auto_commit_interval_s=commit_interval_s,
             metadata_max_age_s=max_age_s,
         )
@@ -238,12 +239,17 @@ class Consumer:
             await self._view.close()
 
     def _rewind_unprocessed(self, group: GroupSession) -> None:
-        """Keep the last automatic commit before the records that the program has not processed."""
-        if group.auto_commits:
-            for partition, offset in self.last_poll.unprocessed_offsets().items():
-                # What the program has committed itself stays committed.
-                if uncommitted := self._reader.uncommitted.offsets.get(partition):
-                    self._reader.seek(partition, max(offset, uncommitted.start))
+        """Keep the last automatic commit, or that of a listener, before the records that are not processed."""
+        last_poll = self.last_poll
+        self._end_last_poll(last_poll.unprocessed_offsets() if group.auto_commits else last_poll.uncovered_offsets())
+
+    def _end_last_poll(self, unprocessed: Mapping[TopicPartition, int]) -> None:
+        """Count the last poll as processed, except for the records from these offsets on."""
+        if unprocessed:
+            records = self.last_poll.records_by_partition()
+            # Each goes to the front of the buffer, so this keeps their order.
+            for partition, offset in reversed(self._reader.uncommitted.not_before_commits(unprocessed).items()):
+                self._reader.put_back(partition, offset, records.get(partition, ()))
         self.last_poll.note(())
 
     async def __aenter__(self) -> Self:
@@ -410,6 +416,7 @@ class Consumer:
 
         Args:
             offsets: The next offset to read, by partition; by default the positions after all returned records.
+                Within a loop over the last poll, or if every loop was left early, they end behind the loop's record.
 
         Raises:
             NotMemberError: The consumer is not a member at the moment.
@@ -455,8 +462,8 @@ class Consumer:
     async def poll(self, timeout_s: float = 1.0, max_records: int = 500) -> list[ConsumerRecord]:
         """Return records as soon as there are any.
 
-        Group rebalances happen within this call. Each call marks the records of the previous one as processed. The
-        list notes how far it was iterated, so that `stop` does not commit the records that a `break` has left out.
+        Group rebalances happen within this call. Each call marks the records of the previous one as processed. But the
+        list notes how far it was iterated: after a `break` or an exception, the next poll begins behind that record.
 
         Args:
             timeout_s: After this time, the result is an empty list.
@@ -486,7 +493,7 @@ class Consumer:
         deadline_s = loop.time() + timeout_s
         self._polling(True, loop.time())
         self._cancelled_in_poll = False
-        self.last_poll.note(())
+        self._end_last_poll(self.last_poll.abandoned_offsets())
         try:
             while True:
                 self._check_reading()
@@ -540,7 +547,7 @@ class Consumer:
         """Internal: return the records that a loop gets until it must poll again, or None at the ends. Any thread may
         iterate.
         """
-        self.last_poll.note(())
+        self._end_last_poll(self.last_poll.abandoned_offsets())
         while ends is None or not await ends.are_reached():
             if polled := await self.poll(FOREVER_S if ends is None else END_POLL_S, max_records=1):
                 return self._until_poll_is_due(self._reader.records_from(polled[0]), asyncio.get_running_loop().time)

@@ -18,6 +18,7 @@ import grpc.aio
 from ottla.client.background import Background
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, ClientError, NotMemberError
+from ottla.client.fetching.last_poll import LastPoll
 from ottla.client.fetching.partition_reader import PartitionReader
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import CommitAs, GroupOffsets
@@ -89,6 +90,7 @@ class GroupSession:
         reader: PartitionReader,
         view: ClusterView,
         background: Background,
+        last_poll: LastPoll,
         *,
         auto_commit_interval_s: float | None,
         metadata_max_age_s: float,
@@ -96,6 +98,7 @@ class GroupSession:
         self.membership = membership
         self.offsets = offsets
         self._reader = reader
+        self._last_poll = last_poll
         self._view = view
         self._background = background
         self._commit_every_s = auto_commit_interval_s
@@ -277,9 +280,12 @@ class GroupSession:
             await result
 
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
-        """Return the current position in each assigned partition."""
+        """Return how far the program has come in each assigned partition."""
+        ends = self._reader.uncommitted.not_before_commits(self._last_poll.uncovered_offsets())
         return {
-            topic_partition: OffsetAndMetadata(position.next_offset)
+            topic_partition: OffsetAndMetadata(
+                min(position.next_offset, ends.get(topic_partition, position.next_offset))
+            )
             for topic_partition, position in self._reader.positions.items()
             if position.next_offset >= 0
         }

@@ -136,7 +136,7 @@ async def breaks_and_seeks(consumer: ottla.Consumer, records: list[Any]) -> None
 
 async def breaks_and_polls(consumer: ottla.Consumer, records: list[Any]) -> None:
     await breaks(consumer, records)
-    assert not await consumer.poll(0.1)
+    assert [record.offset for record in await consumer.poll(0.1)] == [6, 7, 8, 9]
 
 
 async def breaks_and_unsubscribes(consumer: ottla.Consumer, records: list[Any]) -> None:

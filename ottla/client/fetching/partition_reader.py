@@ -126,6 +126,24 @@ class PartitionReader:
         self._replace(topic_partition, self._read_position(start, self.assigned(topic_partition).topic_id))
         self.uncommitted.is_rewound = False
 
+    def put_back(self, topic_partition: TopicPartition, offset: int, records: Sequence[Record]) -> None:
+        """Return the records from an offset on again, unless the position is before it already.
+
+        Args:
+            records: The partition's latest records. Without them, the whole buffer is fetched again.
+        """
+        position = self.assigned(topic_partition)
+        if position.next_offset <= offset:
+            return
+        with self._taking:
+            self.uncommitted.note_put_back(topic_partition, offset)
+            if records and (link := position.link) is not None:
+                chunk = Chunk(topic_partition, link, position.subscription_id, 0, iter(records), position.next_offset)
+                self._chunks.appendleft(chunk)
+                position.next_offset = offset
+            else:
+                self._replace(topic_partition, self._read_position(offset, position.topic_id))
+
     def _replace(self, topic_partition: TopicPartition, new: ReadPosition) -> None:
         position = self.positions[topic_partition]
         self._unsubscribe(topic_partition, position)

@@ -1,4 +1,6 @@
-"""Which records a consumer has returned since its last commit. A transaction commits all of them or none."""
+"""Which records a consumer has returned since its last commit. An aborted transaction returns them again."""
+
+from collections.abc import Mapping
 
 from ottla.client.records import TopicPartition
 
@@ -24,6 +26,15 @@ class UncommittedRecords:
         returned = self.offsets.pop(topic_partition, None)
         if returned is not None and offset < returned.stop:
             self.offsets[topic_partition] = range(offset, returned.stop)
+
+    def note_put_back(self, topic_partition: TopicPartition, offset: int) -> None:
+        """Forget the records from an offset on, which a poll will return again."""
+        if (returned := self.offsets.pop(topic_partition, None)) is not None and offset > returned.start:
+            self.offsets[topic_partition] = range(returned.start, offset)
+
+    def not_before_commits(self, offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
+        """Move offsets of returned records behind what the program has committed itself, which stays committed."""
+        return {each: max(offset, self.offsets[each].start) for each, offset in offsets.items() if each in self.offsets}
 
     def note_unassigned(self, topic_partition: TopicPartition) -> None:
         """Forget a partition whose position the consumer can no longer commit."""

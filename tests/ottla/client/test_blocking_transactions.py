@@ -50,3 +50,23 @@ def test_only_committed_records_are_printed_by_default(ottla_cluster: Cluster) -
     kafka = f"kafka-console-consumer --bootstrap-server {ottla_cluster.kafka} --topic {target} --from-beginning"
     assert printed(f"{kafka} --max-messages 1") == ["aborted"]
     assert printed(f"{kafka} --max-messages 1 --isolation-level read_committed") == ["committed"]
+
+
+def test_a_transaction_within_a_loop_ends_at_its_record(ottla_cluster: Cluster) -> None:
+    source, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
+    with sync.Producer(ottla_cluster.grpc, linger_ms=60_000) as filler:
+        for _ in range(6):
+            filler.send(source, b"in one batch")
+    with (
+        sync.Producer(ottla_cluster.grpc, transactional_id=group) as producer,
+        sync.Consumer(ottla_cluster.grpc, group_id=group, enable_auto_commit=False) as consumer,
+    ):
+        consumer.subscribe(source)
+        with suppress(LookupError):
+            for record in consumer.poll(LIMIT_S):
+                with producer.transaction(consumer):
+                    if record.offset == 2:
+                        raise LookupError
+        assert [position and position.offset for position in consumer.committed([(source, 0)]).values()] == [2]
+        assert next(iter(consumer.poll(LIMIT_S))).offset == 2
+        assert [record.offset for record in consumer.poll(LIMIT_S)] == [3, 4, 5]

@@ -9,6 +9,7 @@ import pytest
 
 from ottla.client.errors import BrokerError
 from ottla.client.fetching.chunk import ReadPosition
+from ottla.client.fetching.last_poll import LastPoll
 from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import CommitAs
@@ -52,7 +53,14 @@ class Coordinator:
         self.member = GroupMembership(SETTINGS, stand_in, random.Random(1), self.arrived.set)
         self.member.polling = True
         self.session = GroupSession(
-            self.member, stand_in, stand_in, stand_in, stand_in, auto_commit_interval_s=None, metadata_max_age_s=30.0
+            self.member,
+            stand_in,
+            stand_in,
+            stand_in,
+            stand_in,
+            LastPoll(),
+            auto_commit_interval_s=None,
+            metadata_max_age_s=30.0,
         )
 
     async def call(self, attempt: Any, _refusal: Any, **_times: Any) -> Any:

@@ -7,6 +7,7 @@ from typing import Any, cast
 
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.fetching.chunk import ReadPosition
+from ottla.client.fetching.last_poll import LastPoll
 from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.group_session import GroupSession
@@ -85,6 +86,7 @@ class Program:
             stand_in,
             stand_in,
             stand_in,
+            LastPoll(),
             auto_commit_interval_s=5.0,
             metadata_max_age_s=30.0,
         )
