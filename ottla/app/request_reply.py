@@ -49,7 +49,7 @@ class RequestReply:
         ]
         try:
             async with asyncio.timeout(timeout_s):
-                await self._publisher.publish(topic, value, key, headers, ttl=max(timeout_s, 0.001))
+                await self._publisher.publish(topic, value, key, headers, ttl=max(timeout_s, 0.001), is_request=True)
                 reply = await pending
                 if failure := dict(reply.headers).get(FAILURE):
                     raise ReplyError(f"the request to {topic} has failed: {failure.decode(errors='replace')}")

@@ -94,7 +94,7 @@ class SdkLogs:
 
     def _new_producer(self, compression: CompressionName = "none") -> Producer:
         # Callers wait for each record, so it should not wait for a larger batch.
-        producer = Producer(self._bootstrap, linger_ms=0, compression=compression)
+        producer = Producer(self._bootstrap, linger_ms=0, compression=compression, keep_ottla_headers=True)
         # The retry log and the dead letters keep the trace context of their records.
         producer.is_traced = False
         # Readers would refuse a value that is stored under the name of a copy's topic.

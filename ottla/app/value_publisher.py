@@ -13,7 +13,7 @@ from ottla.common.durations import Duration
 from ottla.payloads.encoding import Encoder, Plain, encode, is_lazy_text
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header
-from ottla.retries.core.message_id import without_outbox_id
+from ottla.retries.core.forwarded_headers import REQUEST_EXPIRY, without_forwarded
 from ottla.retries.ports import NewRecord
 
 
@@ -36,6 +36,7 @@ class ValuePublisher:
         partition: int | None = None,
         due: DeliveryTime | None = None,
         ttl: Duration | None = None,
+        is_request: bool = False,
     ) -> None:
         """Encode and send a value.
 
@@ -45,16 +46,19 @@ class ValuePublisher:
         Args:
             due: When consumers get it, None for at once.
             ttl: Counted from then.
+            is_request: Whether `ttl` is only the time for which a caller waits.
         """
         if not (is_lazy_text(key) or isinstance(key, str | bytes | bytearray | memoryview | None)):
             raise TypeError(f"the key {key!r:.60} is neither text nor bytes: pass str(key)")
         checked_headers_size(headers)
-        headers = without_outbox_id(headers)
+        headers = without_forwarded(headers)
         if ttl is not None:
             # In a test, the cluster's clock differs from the one that `due` refers to.
             now_ms = wall_ms()
             start_ms = self._cluster.clock.now_ms() + (0 if due is None else max(0, due.wall_ms(now_ms) - now_ms))
             headers = [*headers, expiry_header(start_ms, ttl, "send(ttl)")]
+            if is_request:
+                headers.append((REQUEST_EXPIRY, headers[-1][1]))
         data = await self._encoders.get(topic, self._plain).encode(topic, value)
         check_lease()
         if tracing.is_active:

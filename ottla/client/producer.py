@@ -55,6 +55,8 @@ class Producer(RecordAccumulator):
         delivery_timeout_s: How long a record is retried before its delivery fails.
         request_timeout_s: How long one request waits for its response.
         partitioner: Returns the partition for a key and the number of partitions. The default is Kafka's.
+        keep_ottla_headers: Whether `send` keeps the outbox id and a request's expiry in forwarded headers. Set it only
+            to relay records one to one: an inbox takes records with the same id for one message.
         rng: The source of random choices, for reproducible tests.
 
     Raises:
@@ -77,6 +79,7 @@ class Producer(RecordAccumulator):
         delivery_timeout_s: float = 120,
         request_timeout_s: float = 30,
         partitioner: Callable[[bytes, int], int] = partition_for_key,
+        keep_ottla_headers: bool = False,
         rng: random.Random | None = None,
     ) -> None:
         _check_settings(acks, compression, idempotent, transactional_id)
@@ -110,6 +113,8 @@ class Producer(RecordAccumulator):
             self.unreported.end()
         self.last_records = LastRecords(self._sender, self._delayed, self.unreported, self._settled)
         """Internal: what is pending if the program ends without `stop`."""
+        self.keep_ottla_headers = keep_ottla_headers
+        """Internal: the argument."""
         self.is_traced = True
         """Whether `send` adds the current trace context."""
         self.stores_large_values = bool(self.values.url)
@@ -252,7 +257,7 @@ class Producer(RecordAccumulator):
         if self._transactions is not None:
             raise outside_transaction(topic)
         due = DeliveryTime.of(deliver_at, delay)
-        key, value, headers = copied_parts(key, value, headers)
+        key, value, headers = copied_parts(key, value, headers, self.keep_ottla_headers)
         size = self.checked_size(key, value, headers)
         # This is `is_active` without a call.
         if self.is_traced and (tracing.spans is not None or RECEIVED.get()):
@@ -280,7 +285,7 @@ class Producer(RecordAccumulator):
         headers: Sequence[Header],
         timestamp_ms: int | None,
     ) -> Callable[[], Delivery]:
-        key, value, headers = copied_parts(key, value, headers)
+        key, value, headers = copied_parts(key, value, headers, self.keep_ottla_headers)
         size = self.checked_size(key, value, headers)
         if self.is_traced and tracing.is_active:
             headers = tracing.headers(topic, headers)

@@ -5,6 +5,7 @@ from typing import Any, NamedTuple
 
 from ottla.records.record import Header
 from ottla.retries.core.dead_letter_records import RecordOrigin
+from ottla.retries.core.forwarded_headers import without_forwarded
 from ottla.retries.core.message_id import message_id
 
 BUFFERS = (bytearray, memoryview)
@@ -81,15 +82,17 @@ def checked_headers_size(headers: Sequence[Header]) -> int:
 
 
 def copied_parts(
-    key: bytes | None, value: bytes | None, headers: Sequence[Header]
+    key: bytes | None, value: bytes | None, headers: Sequence[Header], keep_ottla_headers: bool
 ) -> tuple[bytes | None, bytes | None, Sequence[Header]]:
     """Return the parts of a record as they are now, because a batch is encoded later. Raises TypeError for headers."""
     if headers:
         checked_headers_size(headers)
+        if not keep_ottla_headers:
+            headers = without_forwarded(headers)
     return (
         key if type(key) is bytes else _copied(key),
         value if type(value) is bytes else _copied(value),
-        [(name, _copied(data)) for name, data in headers] if headers else (),
+        [(name, data if type(data) is bytes else _copied(data)) for name, data in headers] if headers else (),
     )
 
 

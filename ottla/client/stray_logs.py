@@ -86,7 +86,7 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
     records is rejected, unless `append` is set. Raises ClientError, BrokerError, NoBrokerError.
     """
     chosen = copies_to_restore(copies)
-    async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
+    async with Admin(bootstrap) as admin, Producer(bootstrap, keep_ottla_headers=True) as producer:
         await prepare_target(admin, target, max(chosen) + 1, append=append)
         count, limits_ms = 0, await _timestamp_limits(admin, target)
         try:

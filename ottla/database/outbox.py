@@ -26,7 +26,8 @@ from ottla.database.sessions import Blocking
 from ottla.payloads.encoding import encode, encode_key
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header
-from ottla.retries.core.message_id import OUTBOX_ID, without_outbox_id
+from ottla.retries.core.forwarded_headers import without_forwarded
+from ottla.retries.core.message_id import OUTBOX_ID
 
 if TYPE_CHECKING:
     from ottla.database.relay import Relay
@@ -162,7 +163,7 @@ def record_columns(
     if not isinstance(topic, str) or not topic:
         raise DatabaseError(f"the topic {topic!r} has no name: pass one such as 'orders' to outbox.add")
     checked_headers_size(headers)
-    headers = without_outbox_id(headers)
+    headers = without_forwarded(headers)
     if tracing.is_active:
         headers = tracing.headers(topic, headers)
     deliver_at_ms = _deliver_at_ms(deliver_at, delay)

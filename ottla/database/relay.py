@@ -110,7 +110,12 @@ class Relay:
     async def _send(self) -> None:
         """Send waiting rows repeatedly. Each topic has its own task, so that it delays only its own rows."""
         producer = Producer(
-            self._bootstrap, linger_ms=0, batch_size=BATCH_SIZE, max_block_s=MAX_WAIT_S, delivery_timeout_s=MAX_WAIT_S
+            self._bootstrap,
+            linger_ms=0,
+            batch_size=BATCH_SIZE,
+            max_block_s=MAX_WAIT_S,
+            delivery_timeout_s=MAX_WAIT_S,
+            keep_ottla_headers=True,
         )
         # `add` has done this.
         producer.is_traced = False

@@ -123,7 +123,7 @@ class Clients:
         async with self._starting:
             if self._producer is None:
                 with brokers():
-                    producer = Producer(self._bootstrap, linger_ms=0)
+                    producer = Producer(self._bootstrap, linger_ms=0, keep_ottla_headers=True)
                 self._producer = await producer.start()
             return self._producer
 

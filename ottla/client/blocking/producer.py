@@ -81,7 +81,7 @@ class Producer:
         timestamp_ms: int | None,
         due: DeliveryTime | None = None,
     ) -> Future[RecordMetadata]:
-        key, value, headers = copied_parts(key, value, headers)
+        key, value, headers = copied_parts(key, value, headers, self._producer.keep_ottla_headers)
         if tracing.is_active:
             self._producer.checked_size(key, value, headers)
             headers = tracing.headers(topic, headers)

@@ -56,7 +56,11 @@ class MessageOperations:
         self, topic: str, partition: int | None, key: bytes | None, value: bytes | None, headers: Sequence[Header]
     ) -> MessageAddress:
         async with Producer(
-            self._bootstrap, max_block_s=CONNECT_S, delivery_timeout_s=DELIVERY_S, request_timeout_s=DELIVERY_S
+            self._bootstrap,
+            max_block_s=CONNECT_S,
+            delivery_timeout_s=DELIVERY_S,
+            request_timeout_s=DELIVERY_S,
+            keep_ottla_headers=True,
         ) as producer:
             sent = await producer.send_and_wait(topic, value, key=key, partition=partition, headers=headers)
         return MessageAddress(topic, sent.partition, sent.offset)

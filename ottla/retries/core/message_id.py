@@ -33,11 +33,6 @@ def message_id(position: RecordOrigin, headers: Sequence[Header], main_topic: st
     return f"{topic}/{partition}/{offset}/{timestamp_ms}/{topic_id}"
 
 
-def without_outbox_id(headers: Sequence[Header]) -> list[Header]:
-    """Return the headers for a new record. With forwarded ids, an inbox would take several records for one message."""
-    return [header for header in headers if header[0] != OUTBOX_ID]
-
-
 def original_topic(topic: str, headers: Sequence[Header], main_topic: str = "") -> str:
     """Return the topic that a record of this topic was first written to. `main_topic`: see `message_id`."""
     return _first_position(RecordOrigin(topic, 0, 0, 0, ""), headers, main_topic).topic
