@@ -10,7 +10,7 @@ from ottla.client.records import checked_headers_size
 from ottla.client.tracing.context import tracing
 from ottla.common.clock import wall_ms
 from ottla.common.durations import Duration
-from ottla.payloads.encoding import Encoder, Plain, encode, is_lazy_text
+from ottla.payloads.encoding import Encoder, Plain, encode, is_lazy_text, no_key
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header
 from ottla.retries.core.forwarded_headers import REQUEST_EXPIRY, without_forwarded
@@ -49,7 +49,7 @@ class ValuePublisher:
             is_request: Whether `ttl` is only the time for which a caller waits.
         """
         if not (is_lazy_text(key) or isinstance(key, str | bytes | bytearray | memoryview | None)):
-            raise TypeError(f"the key {key!r:.60} is neither text nor bytes: pass str(key)")
+            raise no_key(key)
         checked_headers_size(headers)
         headers = without_forwarded(headers)
         if ttl is not None:

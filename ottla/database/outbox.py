@@ -93,7 +93,7 @@ class Outbox:
             PayloadError: The value or key cannot be encoded.
             DatabaseError: The topic has no name, or the session is an AsyncConnection.
             DurationError: A duration is invalid.
-            TypeError: A header's value is not bytes or None.
+            TypeError: A header's value is not bytes or None, or the key would get JSON's quotes, as a UUID would.
         """
         columns = record_columns(topic, value, key, headers, delay, deliver_at, ttl)
         row = {"name": self._name, "added_at": datetime.now(UTC), **columns}
@@ -132,7 +132,7 @@ class Outbox:
             task.result()
 
     async def drain(self) -> None:
-        """Send the committed records; returns when none are left."""
+        """Send the committed records; returns when only refused ones are left, and those that they hold back."""
         await self._relay().drain()
 
     def _relay(self) -> Relay:

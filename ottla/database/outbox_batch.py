@@ -4,7 +4,6 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from itertools import takewhile
 
 import msgspec
 
@@ -28,6 +27,8 @@ TOPIC_ERRORS = (
 
 REFUSALS = (BrokerError, RecordTooLargeError, DatabaseError)
 """Errors that refuse a record, unless they are `retriable`."""
+
+_HEADERS = msgspec.json.Decoder(list[Header])
 
 
 class OutboxBatch:
@@ -53,36 +54,57 @@ class OutboxBatch:
         except ClientError as unavailable:
             self._closed.add(rows[0].topic, unavailable)
             return
-        if self._producer.stores_large_values:
-            # A row that needs an upload is sent alone, because later rows would overtake it.
-            rows = list(takewhile(self._fits_topic, rows)) or rows[:1]
+        rows = self._together(rows)
         # A batch is refused as a whole, even if only one record is the reason.
         doubtful = [
             row for row, error in zip(rows, await self._deliver(*rows), strict=True) if self._is_refused(row, error)
         ]
+        held: set[bytes] = set()
         for row in doubtful:
             if self._is_interrupted:
                 break
+            if row.key in held:
+                continue
             (error,) = await self._deliver(row)
             if self._is_refused(row, error):
                 self.refused.append((row, str(error)))
+                if row.key is not None:
+                    held.add(row.key)
                 log.error(
-                    "record %d of ottla_outbox was refused and stays there; set its error to NULL to send it again: %s",
+                    "record %d of ottla_outbox was refused and stays there%s; set its error to NULL to send it again, "
+                    "or delete it: %s",
                     row.id,
+                    "" if row.key is None else ", and later records of its key wait for it",
                     error,
                 )
 
-    def _fits_topic(self, row: Waiting) -> bool:
-        # Headers are less than twice as large in a record as in JSON.
-        size = len(row.key or b"") + len(row.value or b"") + 2 * len(row.headers)
-        return not self._producer.may_be_too_large(row.topic, size)
+    def _together(self, rows: Sequence[Waiting]) -> list[Waiting]:
+        """Return the rows that cannot overtake each other if they are sent at once. The others wait for the next round.
+
+        Rows of a key share their fate only in one batch. A row that needs an upload, or that is refused before it gets
+        into a batch, is the only one of its key.
+        """
+        chosen: list[Waiting] = []
+        seen: set[bytes | None] = set()
+        ended: set[bytes | None] = set()
+        size = 0
+        for row in rows:
+            # Headers are less than twice as large in a record as in JSON.
+            size += len(row.key or b"") + len(row.value or b"") + 2 * len(row.headers)
+            is_in_first_batch = not self._producer.may_be_too_large(row.topic, size) and _has_headers(row)
+            if row.key not in seen or (is_in_first_batch and row.key not in ended):
+                chosen.append(row)
+            seen.add(row.key)
+            if not is_in_first_batch:
+                ended.add(row.key)
+        return chosen
 
     async def _deliver(self, *rows: Waiting) -> list[OttlaError | None]:
         return await asyncio.gather(*map(self._deliver_one, rows))
 
     async def _deliver_one(self, row: Waiting) -> OttlaError | None:
         try:
-            headers = msgspec.json.decode(row.headers, type=list[Header])
+            headers = _HEADERS.decode(row.headers)
             at_ms = row.deliver_at_ms
             deliver_at = None if at_ms is None else datetime.fromtimestamp(at_ms / 1000, UTC)
             await self._producer.send_and_wait(
@@ -106,6 +128,14 @@ class OutboxBatch:
         else:
             return True
         return False
+
+
+def _has_headers(row: Waiting) -> bool:
+    try:
+        _HEADERS.decode(row.headers)
+    except msgspec.DecodeError:
+        return False
+    return True
 
 
 class ClosedTopics:

@@ -13,7 +13,7 @@ from ottla.database import lease
 from ottla.database.database import Database
 from ottla.database.outage import OUTAGE_ERRORS, repeat_until_cancelled
 from ottla.database.outbox_batch import ClosedTopics, OutboxBatch
-from ottla.database.waiting import Waiting, next_rows, oldest_row_age_s, settle
+from ottla.database.waiting import Waiting, find_last_holder, has_free_row, next_rows, oldest_row_age_s, settle
 from ottla.retries import outbox_ages
 
 BATCH_SIZE = 1024 * 1024
@@ -23,6 +23,8 @@ PAUSE_S, PAUSE_MAX_S = 0.005, 0.08
 GRACE_S = 1.0
 """How long to wait at the end for records in flight, which would otherwise be sent twice."""
 MAX_WAIT_S = 30.0
+REST_FACTOR = 4
+"""After a search among refused and held rows, the database is left alone for this many times as long."""
 TOPICS_MAX = 32
 """While rows of this many topics are in flight, no more are read."""
 AGE_EVERY_S = 1.0
@@ -40,6 +42,8 @@ class Relay:
         self._bootstrap = bootstrap
         self._name = name
         self._lease = lease.Lease(f"outbox {name}")
+        self._last_holder = 0
+        """No row with a higher id holds back a key; 0 if none does. Only the relay with the lease refuses rows."""
 
     async def run(self) -> None:
         """Send records until cancelled. Logs every error, and tries again."""
@@ -68,11 +72,13 @@ class Relay:
         await run_until_first_ends(self.run(), self.until_empty())
 
     async def until_empty(self) -> None:
-        """Wait until no record waits, whoever sends them."""
+        """Wait until no record can be sent any more, whoever sends them. Refused rows stay, and those they hold."""
+        loop = asyncio.get_running_loop()
         while True:
-            if await self._database.run(oldest_row_age_s, self._name) is None:
+            began_s = loop.time()
+            if not await self._database.run(has_free_row, self._name):
                 return
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(max(PAUSE_S, REST_FACTOR * (loop.time() - began_s)))
 
     async def _relay_with_lease(self) -> None:
         """Acquire the lease, and send records until it is lost."""
@@ -136,25 +142,38 @@ class Relay:
     async def _start_sends(self, producer: Producer, sending: dict[str, asyncio.Task[None]]) -> None:
         """Start a task for the next rows of each topic that has none. Raises the errors of these tasks."""
         loop, closed, backoff = asyncio.get_running_loop(), ClosedTopics(), Backoff(PAUSE_S, PAUSE_MAX_S, growth=1.5)
+        self._last_holder = await self._database.run(find_last_holder, self._name)
         while True:
             for topic in [topic for topic, task in sending.items() if task.done()]:
                 sending.pop(topic).result()
             by_topic: defaultdict[str, list[Waiting]] = defaultdict(list)
+            began_s = loop.time()
             if len(sending) < TOPICS_MAX:
-                for row in await self._database.run(next_rows, self._name, [*closed.names(), *sending]):
+                for row in await self._next_rows([*closed.names(), *sending]):
                     by_topic[row.topic].append(row)
             for topic, rows in by_topic.items():
                 # No task group: it would cancel at once, but `_send` lets records in flight arrive first.
                 sending[topic] = loop.create_task(self._send_rows(OutboxBatch(producer, closed), rows))
             pause_s = backoff.after_round_s(was_in_vain=not by_topic)
+            if self._last_holder:
+                pause_s = max(pause_s, REST_FACTOR * (loop.time() - began_s))
             if sending:
                 await wait_for_futures(sending.values(), timeout_s=pause_s, until_first=True)
             else:
                 await asyncio.sleep(pause_s)
 
+    async def _next_rows(self, skipped: Sequence[str]) -> Sequence[Waiting]:
+        if known := self._last_holder:
+            # Rows that are refused meanwhile raise it again.
+            self._last_holder = 0
+            found = await self._database.run(find_last_holder, self._name, known)
+            self._last_holder = max(self._last_holder, found)
+        return await self._database.run(next_rows, self._name, skipped, self._last_holder)
+
     async def _send_rows(self, batch: OutboxBatch, rows: Sequence[Waiting]) -> None:
         await batch.send(rows)
         await self._database.run(settle, batch.sent, batch.refused)
+        self._last_holder = max([self._last_holder, *(row.id for row, _ in batch.refused if row.key is not None)])
 
 
 async def _abandon(producer: Producer) -> None:

@@ -48,7 +48,7 @@ outbox = Table(
 )
 """name: that of the outbox. deliver_at_ms: when consumers get the record, in ms since the epoch, NULL for at once.
 
-error: why the topic refused a record. Setting it to NULL sends the record again.
+error: why the topic refused a record. Setting it to NULL sends the record again, and those of its key that wait.
 """
 
 Index(

@@ -87,7 +87,7 @@ class Outbox:
             yield
 
     async def drain(self) -> None:
-        """Send the committed records; returns when none are left."""
+        """Send the committed records; returns when only refused ones are left, and those that they hold back."""
         async with self._sender() as sender:
             await sender.drain()
 

@@ -1,11 +1,9 @@
 """Converts the results of functions to record values."""
 
-import logging
 import sys
 from abc import ABC, abstractmethod
 from datetime import date, datetime, time
 from decimal import Decimal
-from functools import cache
 from typing import Any
 from uuid import UUID
 
@@ -13,8 +11,6 @@ import msgspec
 from google.protobuf.message import EncodeError, Message
 
 from ottla.payloads.errors import PayloadError
-
-log = logging.getLogger("ottla")
 
 AVRO_TYPES = (bytes, bytearray, date, datetime, time, Decimal, UUID)
 
@@ -51,22 +47,19 @@ def encode(value: Any) -> bytes | None:
 
 
 def encode_key(key: Any) -> bytes | None:
-    """Convert a key as `encode` does, and warn if it gets JSON's quotes. Raises PayloadError."""
+    """Convert a key as `encode` does. Raises PayloadError, and TypeError if it would get JSON's quotes: it would then
+    differ from `str(key)`, which other programs use.
+    """
     data = encode(key)
     is_json = not (isinstance(key, str | bytes | bytearray | memoryview | Message) or is_lazy_text(key))
     if is_json and data is not None and data.startswith(b'"'):
-        _warn_of_quotes(type(key).__qualname__)
+        raise no_key(key)
     return data
 
 
-@cache
-def _warn_of_quotes(kind: str) -> None:
-    # Without the quotes, the keys of existing programs would move to other partitions.
-    log.warning(
-        "a key of the type %s is written as JSON, with quotes, so it differs from key=str(...). Pass the same type "
-        "everywhere. Text is best, but a change moves keys to other partitions",
-        kind,
-    )
+def no_key(key: object) -> TypeError:
+    """Return the error for a key of the wrong type."""
+    return TypeError(f"the key {key!r:.60} is neither text nor bytes: pass str(key)")
 
 
 def is_lazy_text(value: object) -> bool:

@@ -85,7 +85,7 @@ async def test_every_way_to_send_drops_them_unless_the_producer_is_a_relay(ottla
 def test_only_an_expiry_that_the_program_has_set_passes_from_a_request():
     app, mails, expiries = ottla.App("shop"), [], []
 
-    @app.listen("signups", reply=True, retry=ottla.Retry(in_memory=1))
+    @app.listen("signups", reply=True, retry=ottla.Retry(in_memory=1, backoff=0))
     async def sign_up(name: str, message: ottla.Message) -> str:
         expiries.append(expires_at_ms(message.headers))
         if len(expiries) == 1:

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from sqlalchemy import Engine, create_engine, inspect, select, update
+from sqlalchemy import Engine, create_engine, delete, inspect, select, update
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
@@ -136,29 +136,83 @@ def test_a_late_commit_is_not_passed_over(postgres: Postgres, ottla_cluster: Clu
     assert [each.value for each in ottla_cluster.read(topic)] == [b"second id", b"first id"]
 
 
-def test_a_rejected_record_stays_and_the_others_are_sent(
-    engine: Engine, outbox: Outbox, ottla_cluster: Cluster, caplog: pytest.LogCaptureFixture
-) -> None:
-    topic = ottla_cluster.topic(configs={"cleanup.policy": "compact", "max.message.bytes": "2000"})
+def by_key(cluster: Cluster, topic: str) -> dict[bytes | None, bytes]:
+    """Return the first character of each value, by key."""
+    found = defaultdict(bytes)
+    for record in cluster.read(topic):
+        found[record.key] += record.value[:1]
+    return found
+
+
+@pytest.mark.parametrize("limit", [2000, 1_000_000])
+def test_a_rejected_record_holds_back_its_key_and_nothing_else(engine, outbox, ottla_cluster, caplog, limit):
+    topic = ottla_cluster.topic(configs={"cleanup.policy": "compact", "max.message.bytes": str(limit)})
+    other = ottla_cluster.topic()
     with Session(engine) as session, session.begin():
-        for value, key in (("1", "a"), ("no key", None), ("2", "a"), ("large" * 1000, "a")):
+        for key, value in (("a", "1"), (None, "no key"), ("b", "broken"), ("b", "2"), ("a", "2" * limit), ("a", "3")):
             outbox.add(session, topic, value, key=key)
-        outbox.add(session, topic, "broken", key="a")
-        outbox.add(session, topic, "3", key="a")
+        # More than the sender reads at once.
+        for _ in range(waiting.ROWS_MAX):
+            outbox.add(session, topic, "4", key="a")
+        outbox.add(session, topic, "1", key="c")
+        outbox.add(session, other, "1", key="a")
         session.execute(update(table).where(table.c.value == b"broken").values(headers="{"))
-    drain(outbox)
-    assert [each.value for each in ottla_cluster.read(topic)] == [b"1", b"2", b"3"]
+    # The second sender has not refused the rows itself.
+    for _ in range(2):
+        drain(outbox)
+        assert (by_key(ottla_cluster, topic), by_key(ottla_cluster, other)) == ({b"a": b"1", b"c": b"1"}, {b"a": b"1"})
+    assert "later records of its key wait for it; set its error to NULL" in caplog.text
     with engine.begin() as connection:
-        keyless, large, broken = sorted(connection.scalars(select(table.c.error)))
-        assert "headers" in broken
-        assert "max.message.bytes" in large
-        assert "only records with a key" in keyless
-        # An operator repairs the rows, so that they are sent.
-        repaired = update(table).values(error=None, value=b"4", key=b"a", headers="[]")
-        connection.execute(repaired)
-    assert "set its error to NULL" in caplog.text
+        assert waiting.oldest_row_age_s(connection, "default") is not None
+        errors = dict(connection.execute(select(table.c.key, table.c.error).where(table.c.error.is_not(None))).all())
+        assert "headers" in errors[b"b"]
+        assert "max.message.bytes" in errors[b"a"]
+        assert "only records with a key" in errors[None]
+        connection.execute(update(table).where(table.c.error == errors[b"a"]).values(error=None, value=b"2"))
+        connection.execute(delete(table).where(table.c.error == errors[b"b"]))
     drain(outbox)
-    assert [each.value for each in ottla_cluster.read(topic)][3:] == [b"4"] * 3
+    assert by_key(ottla_cluster, topic) == {b"a": b"123" + b"4" * waiting.ROWS_MAX, b"b": b"2", b"c": b"1"}
+
+
+def test_a_running_sender_holds_a_key_until_its_row_is_deleted(engine, database, outbox, ottla_cluster):
+    topic = ottla_cluster.topic(configs={"max.message.bytes": "2000"})
+
+    async def sent_after(*records):
+        with engine.begin() as connection:
+            for key, value in records:
+                outbox.add(connection, topic, value, key=key)
+        await relay.Relay(database, None, "default").until_empty()
+        return by_key(ottla_cluster, topic)
+
+    async def work():
+        async with asyncio.timeout(LIMIT_S), outbox.running():
+            assert await sent_after(("a", "1" * 2000)) == {}
+            assert await sent_after(("a", "2"), ("b", "1")) == {b"b": b"1"}
+            with engine.begin() as connection:
+                connection.execute(delete(table).where(table.c.error.is_not(None)))
+            assert await sent_after(("a", "3")) == {b"a": b"23", b"b": b"1"}
+
+    asyncio.run(work())
+
+
+def test_a_batch_that_the_cluster_refuses_is_not_overtaken_by_the_next(engine, outbox, ottla_cluster):
+    topic = ottla_cluster.topic(configs={"cleanup.policy": "compact", "max.message.bytes": "2000"})
+    with engine.begin() as connection:
+        outbox.add(connection, topic, "no key")
+        for digit in "123456":
+            outbox.add(connection, topic, digit * 600, key="a")
+    drain(outbox)
+    assert by_key(ottla_cluster, topic) == {b"a": b"123456"}
+
+
+def test_the_rows_of_an_earlier_release_hold_nothing_and_keep_their_quotes(engine, outbox, ottla_cluster):
+    topic = ottla_cluster.topic()
+    with engine.begin() as connection:
+        outbox.add(connection, topic, "1", key='"a"')
+        connection.execute(update(table).values(error="a record of 2000000 bytes is larger than 1048588"))
+        outbox.add(connection, topic, "2", key='"a"')
+    drain(outbox)
+    assert by_key(ottla_cluster, topic) == {b'"a"': b"2"}
 
 
 def test_a_topic_that_is_missing_holds_up_no_other(

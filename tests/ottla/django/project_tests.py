@@ -58,6 +58,19 @@ class Transactions(TransactionTestCase):
         assert EXPIRES_AT in dict(records[0].headers)
         assert not OutboxRecord.objects.exists()
 
+    def test_a_refused_record_holds_back_its_key(self) -> None:
+        outbox = Outbox()
+        with transaction.atomic():
+            for key, value in (("ann", 1), ("ann", 2), ("bob", 3)):
+                outbox.add("payments", value, key=key)
+            OutboxRecord.objects.filter(value=b"1").update(headers="{")
+        with TestApp(ottla.App("shop", lifespan=outbox.running)) as test:
+            test.settle()
+            assert [record.value for record in test.read("payments")] == [b"3"]
+            OutboxRecord.objects.exclude(error=None).update(error=None, headers="[]")
+            test.settle()
+            assert [record.value for record in test.read("payments")] == [b"3", b"1", b"2"]
+
     def test_a_call_outside_of_a_transaction_is_refused(self) -> None:
         for call in (lambda: Inbox("billing").first_time(MESSAGE), lambda: Outbox().add("orders", 1)):
             with self.assertRaisesMessage(DatabaseError, "with transaction.atomic(using='default')"):

@@ -34,15 +34,11 @@ def test_rendered_templates_and_lazy_strings_are_text(kind: Callable[[str], Any]
         assert [(record.key, record.value) for record in test.read("mails")] == [(b"Hi", b'{"body":"Hi"}')]
 
 
-def test_a_key_that_gets_quotes_keeps_them_and_warns_once(caplog: pytest.LogCaptureFixture) -> None:
-    encoding._warn_of_quotes.cache_clear()
-    keys = [UUID(int=1), UUID(int=2), 7, '"ann"', b'"bob"', date(2030, 1, 2)]
-    assert [outbox_columns(None, key)[1] for key in keys] == [
-        b'"00000000-0000-0000-0000-000000000001"',
-        b'"00000000-0000-0000-0000-000000000002"',
-        *(b"7", b'"ann"', b'"bob"', b'"2030-01-02"'),
-    ]
-    assert [line.split(" is ")[0] for line in caplog.messages] == ["a key of the type UUID", "a key of the type date"]
+def test_a_key_that_would_get_quotes_is_refused() -> None:
+    assert [outbox_columns(None, key)[1] for key in (7, '"ann"', b'"bob"')] == [b"7", b'"ann"', b'"bob"']
+    for key in (UUID(int=1), date(2030, 1, 2)):
+        with pytest.raises(TypeError, match=r"neither text nor bytes: pass str\(key\)"):
+            outbox_columns(None, key)
 
 
 def test_an_app_refuses_a_uuid_as_a_key_in_a_test_as_on_a_cluster() -> None:
