@@ -83,19 +83,19 @@ class _OpenProducers:
 
     def __init__(self) -> None:
         self._loops = WeakKeyDictionary[LastRecords, asyncio.AbstractEventLoop]()
-        self._process_id = 0
+        self._register()
+
+    def _register(self) -> None:
+        """Have the end of this process send. A child of `multiprocessing` clears the handlers that it inherits."""
+        self._process_id = os.getpid()
+        # Handlers run in reverse order, so those that the program registers later can still close their producers.
+        atexit.register(self.send_last_records)
 
     def add(self, producer: LastRecords) -> None:
         """Call this in the producer's event loop."""
         self._loops[producer] = asyncio.get_running_loop()
-        if self._process_id == os.getpid():
-            return
-        self._process_id = os.getpid()
-        if (multiprocessing := sys.modules.get("multiprocessing")) and multiprocessing.parent_process():
-            # A forked worker ends with os._exit, which skips atexit.
-            from multiprocessing.util import Finalize
-
-            Finalize(None, self.send_last_records, exitpriority=0)
+        if self._process_id != os.getpid():
+            self._register()
 
     def discard(self, producer: LastRecords) -> None:
         """Forget a producer that has stopped."""
@@ -120,5 +120,3 @@ class _OpenProducers:
 
 
 open_producers = _OpenProducers()
-# Handlers run in reverse order, so those that the program registers after its imports can still close their producers.
-atexit.register(open_producers.send_last_records)

@@ -11,6 +11,7 @@ from functools import partial
 from weakref import WeakKeyDictionary
 
 from ottla.common.interleaving import INTERLEAVING
+from ottla.common.threads import run_in_thread
 
 CPU_THREADS = 2
 
@@ -38,4 +39,4 @@ async def run_in_cpu_thread[**P, T](work: Callable[P, T], /, *args: P.args, **kw
 async def run_in_held_slot[T](work: Callable[[], T]) -> T:
     """Do the same as `run_in_cpu_thread`, for a caller that holds a `cpu_thread_slot`."""
     interleaving = INTERLEAVING.get()
-    return await (asyncio.to_thread(work) if interleaving is None else interleaving.run_like_thread(work))
+    return await (run_in_thread(work) if interleaving is None else interleaving.run_like_thread(work))

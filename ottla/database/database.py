@@ -3,7 +3,6 @@
 import asyncio
 import weakref
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from typing import Concatenate
 
@@ -11,6 +10,7 @@ from sqlalchemy import URL, Connection, Engine, create_engine, func, make_url, s
 from sqlalchemy.exc import ArgumentError
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
+from ottla.common.threads import ThreadPool, run_in_thread
 from ottla.database import tables
 from ottla.database.errors import DatabaseError
 from ottla.migrations.sql_tables import convert_tables, require_todays_tables
@@ -40,7 +40,7 @@ class Database:
         self._engine = _engine(where) if isinstance(where, str | URL) else where
         self._may_create, self._has_tables = create_tables, False
         # Handlers may fill asyncio's default threads for minutes.
-        self._threads = ThreadPoolExecutor(THREADS_MAX, "ottla-database")
+        self._threads = ThreadPool(THREADS_MAX, "ottla-database")
         _check(self._engine.url)
         if self._owns_engine and isinstance(self._engine, Engine):
             # Few programs call `close`, and Python warns about SQLite connections that are garbage collected.
@@ -94,7 +94,7 @@ class Database:
         if isinstance(self._engine, AsyncEngine):
             await self._engine.dispose()
         else:
-            await asyncio.to_thread(self._engine.dispose)
+            await run_in_thread(self._engine.dispose)
 
 
 def _engine(where: str | URL) -> Engine | AsyncEngine:

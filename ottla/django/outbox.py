@@ -1,6 +1,5 @@
 """The outbox in a transaction of Django. Its rows are sent by the relay of `ottla.database`."""
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
@@ -14,6 +13,7 @@ from sqlalchemy.exc import OperationalError
 from ottla import database
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.common.durations import Duration
+from ottla.common.threads import run_in_thread
 from ottla.database import tables
 from ottla.database.errors import DatabaseError
 from ottla.database.outbox import check_name, record_columns
@@ -96,10 +96,10 @@ class Outbox:
         # The settings are read only now, because Django's test runner replaces the name of the database.
         engine = _engine(self._using)
         try:
-            await asyncio.to_thread(_check_tables, engine)
+            await run_in_thread(lambda: _check_tables(engine))
             yield database.Outbox(database.Database(engine, create_tables=False), self._bootstrap, name=self._name)
         finally:
-            await asyncio.to_thread(engine.dispose)
+            await run_in_thread(engine.dispose)
 
 
 def _check_tables(engine: Engine) -> None:

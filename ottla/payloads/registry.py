@@ -12,6 +12,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, Message
 
 from ottla.common.concurrency import shielded
+from ottla.common.threads import run_in_thread
 from ottla.payloads.avro import AvroSchema
 from ottla.payloads.encoding import Encoder
 from ottla.payloads.errors import PayloadError, SchemaRegistryError
@@ -163,7 +164,7 @@ class SchemaRegistry(Schemas):
         others: dict[str, str] = {}
         await self._follow(text, others)
         # Large schemas take too long for the event loop.
-        return await asyncio.to_thread(AvroSchema, text.schema, others)
+        return await run_in_thread(lambda: AvroSchema(text.schema, others))
 
     async def _protobuf(self, schema_id: int) -> Schema:
         """Fetch a protobuf schema. Some registries cannot return the descriptor, or not of every file

@@ -7,7 +7,6 @@ the event loop once for each call. Here a thread takes the next call itself, and
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -16,6 +15,7 @@ import msgspec
 
 from ottla.app.handlers import call_scopes
 from ottla.common.clock import IS_SIMULATED
+from ottla.common.threads import ThreadPool
 
 THREADS_MAX = 1000
 """The maximum number of threads for each event loop. They are created when they are needed."""
@@ -39,7 +39,7 @@ class _HandlerThreads:
     """
 
     def __init__(self) -> None:
-        self._pool = ThreadPoolExecutor(THREADS_MAX, "ottla-handler")
+        self._pool = ThreadPool(THREADS_MAX, "ottla-handler")
         self._calls: deque[_Call] = deque()
         self._results: deque[tuple[_Call, Any, BaseException | None]] = deque()
         self._is_starting = False

@@ -61,6 +61,62 @@ def test_records_are_sent_or_counted_when_a_program_ends(ottla_cluster: Cluster,
         assert (count, "ottla:" in done.stderr) == (200, False)
 
 
+WORKER = """
+import multiprocessing, sys, ottla.sync
+if __name__ == "__main__":
+    import tasks
+    multiprocessing.get_context("forkserver").Process(target=tasks.work).start()
+"""
+TASKS = """
+import sys, ottla.sync
+producer = ottla.sync.Producer(sys.argv[1], linger_ms=500)
+def work():
+    producer.send(sys.argv[2], b"job")
+"""
+THREADS = """
+import asyncio, sys, threading
+address, topic = sys.argv[1:]
+
+async def serve():
+    import ottla
+    from ottla.common.cpu_threads import run_in_cpu_thread
+    from ottla.database import Database
+    app, handled, database = ottla.App(topic, bootstrap=address), asyncio.Event(), Database("sqlite:///shop.db")
+    loop = asyncio.get_running_loop()
+
+    @app.listen(topic)
+    def handle(value: bytes):
+        loop.call_soon_threadsafe(handled.set)
+
+    async with app:
+        await database.create_tables()
+        await app.send(topic, await run_in_cpu_thread(bytes.lower, b"JOB"))
+        await handled.wait()
+    await database.close()
+    threading.Thread(target=submit_forever, daemon=True).start()
+
+def submit_forever():
+    from ottla.common.threads import ThreadPool
+    pool = ThreadPool(1, "endless")
+    while True:
+        pool.submit(int).result()
+
+threading.Thread(target=lambda: threading.main_thread().join() or asyncio.run(serve())).start()
+"""
+
+
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("program", [WORKER, THREADS], ids=["a child of forkserver", "after the main thread"])
+def test_work_goes_on_outside_of_the_main_thread(ottla_cluster, tmp_path, program):
+    topic = ottla_cluster.topic()
+    (tmp_path / "program.py").write_text(program)
+    (tmp_path / "tasks.py").write_text(TASKS)
+    command = [sys.executable, "program.py", ottla_cluster.grpc, topic]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, encoding="utf-8", timeout=LIMIT_S, check=True)
+    assert "Traceback" not in done.stderr
+    assert [record.value for record in ottla_cluster.read(topic)] == [b"job"]
+
+
 def three_orders(cluster: Cluster) -> tuple[str, sync.Consumer]:
     topic = cluster.topic(partitions=1)
     with sync.Producer(cluster.grpc, transactional_id=topic) as producer, producer.transaction() as tx:
