@@ -3,11 +3,14 @@
 import types
 import typing
 from abc import ABC, abstractmethod
+from functools import reduce
+from operator import or_
 from typing import Any
 
 import msgspec
 from google.protobuf.message import DecodeError, Message
 
+from ottla.payloads.aliases import unaliased
 from ottla.payloads.errors import AnnotationError, PayloadError
 
 
@@ -140,7 +143,11 @@ class Protobuf(Target):
 
 def target(annotation: Any) -> Target:
     """Return the target of an annotation. Raises AnnotationError naming it."""
-    members = [member for member in union(annotation) if member is not types.NoneType]
+    try:
+        members = [member for member in union(annotation) if member is not types.NoneType]
+        has_model = _has_model(annotation, set())
+    except NameError as error:
+        raise _unsupported_error(readable(annotation), str(error)) from None
     only = members[0] if len(members) == 1 else None
     if only is bytes:
         return Bytes()
@@ -148,17 +155,20 @@ def target(annotation: Any) -> Target:
         return Text(annotation)
     if isinstance(only, type) and issubclass(only, Message):
         return Protobuf(only)
-    return Modelled(annotation) if _has_model(annotation) else Structured(annotation)
+    return Modelled(annotation) if has_model else Structured(annotation)
 
 
 def union(annotation: Any) -> tuple[Any, ...]:
     """Return the members of a union, with None as its type; any other type is its only member. `Annotated`
-    is removed.
+    and aliases are removed.
     """
+    annotation = unaliased(annotation)
     if typing.get_origin(annotation) is typing.Annotated:
         return union(typing.get_args(annotation)[0])
     if typing.get_origin(annotation) in (typing.Union, types.UnionType):
-        return typing.get_args(annotation)
+        members = tuple(map(unaliased, written := typing.get_args(annotation)))
+        # Python flattens the unions that the aliases stand for.
+        return members if members == written else union(reduce(or_, members))
     return (types.NoneType if annotation is None else annotation,)
 
 
@@ -167,13 +177,16 @@ def readable(annotation: Any) -> str:
     return annotation.__qualname__ if isinstance(annotation, type) else str(annotation)
 
 
-def _has_model(annotation: Any) -> bool:
+def _has_model(annotation: Any, seen: set[object]) -> bool:
     """Return whether a type contains a pydantic model. pydantic is optional, so models are recognised by their
-    attributes.
+    attributes. `seen` collects the aliases, which may be recursive.
     """
-    return hasattr(annotation, "__pydantic_validator__") or any(
-        _has_model(argument) for argument in typing.get_args(annotation)
-    )
+    parts = typing.get_args(annotation)
+    alias = typing.get_origin(annotation) or annotation
+    if isinstance(alias, typing.TypeAliasType) and alias not in seen:
+        seen.add(alias)
+        parts += (alias.__value__,)
+    return hasattr(annotation, "__pydantic_validator__") or any(_has_model(part, seen) for part in parts)
 
 
 def _unsupported_class(annotation: Any) -> Any:

@@ -10,6 +10,7 @@ from ottla.app.handlers.handler import decoder
 from ottla.app.handlers.message import Message
 from ottla.app.handlers.outcome import drops, is_shutdown
 from ottla.common.wording import counted
+from ottla.payloads.aliases import unaliased
 from ottla.payloads.decoding import Decoder
 from ottla.payloads.schemas import Schemas
 
@@ -43,7 +44,7 @@ class BatchHandler:
                 raise AppError(
                     f"{self.name} takes a batch, so parameter {name} must be a list: list[Order], list[ottla.Message]"
                 )
-            if inner[0] is Message:
+            if unaliased(inner[0]) is Message:
                 self._messages = name
             elif self._payloads:
                 raise AppError(

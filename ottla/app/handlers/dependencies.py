@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 from ottla.app.handlers.errors import AppError
 from ottla.app.handlers.handler_threads import run_in_handler_thread
 from ottla.app.handlers.options import check_atomic
-from ottla.app.handlers.parameters import parameters
+from ottla.app.handlers.parameters import Parameter, is_kind, parameters
 
 
 class Depends(NamedTuple):
-    """Injects a parameter whose value a function creates. FastAPI's `Depends` works, too.
+    """Injects a parameter whose value a function creates. It may also be the default. FastAPI's `Depends` works, too.
 
     ```python
     async def connection() -> AsyncIterator[Connection]:
@@ -40,11 +40,11 @@ class _Kind(Enum):
     @classmethod
     def of(cls, function: Callable[..., Any]) -> _Kind:
         """Determine the kind of a function. This is slow, so the result is stored."""
-        if inspect.isasyncgenfunction(function):
+        if is_kind(inspect.isasyncgenfunction, function):
             return cls.ASYNC_GENERATOR
-        if inspect.isgeneratorfunction(function):
+        if is_kind(inspect.isgeneratorfunction, function):
             return cls.GENERATOR
-        return cls.ASYNC if inspect.iscoroutinefunction(function) else cls.PLAIN
+        return cls.ASYNC if is_kind(inspect.iscoroutinefunction, function) else cls.PLAIN
 
 
 class _Step(NamedTuple):
@@ -85,10 +85,8 @@ class Dependencies:
     Each factory runs once per call, even if several parameters need it. The order is determined in the constructor.
     """
 
-    def __init__(self, declared: Sequence[tuple[str, Any, bool]], provided: Collection[type]) -> None:
-        """wanted: the result of `parameters`.
-
-        Raises AppError with the name of a factory's parameter that nothing provides.
+    def __init__(self, declared: Sequence[Parameter], provided: Collection[type]) -> None:
+        """Raises AppError with the name of a factory's parameter that nothing provides.
 
         Args:
             provided: Types whose values the caller supplies to factories.
@@ -96,9 +94,7 @@ class Dependencies:
         self._provided = provided
         self._steps: dict[Any, _Step] = {}
         self._injected = {
-            name: self._plan(factory, ())
-            for name, annotation, _ in declared
-            if (factory := _factory(annotation)) is not None
+            each.name: self._plan(factory, ()) for each in declared if (factory := _factory(each)) is not None
         }
         self.names = frozenset(self._injected)
         """The names of the injected parameters. If there are none, `resolved` need not be called."""
@@ -132,25 +128,29 @@ class Dependencies:
         if factory not in self._steps:
             check_atomic(factory, name)
             arguments: list[tuple[str, Any]] = []
-            for parameter, annotation, has_default in parameters(factory, name):
-                needed = _factory(annotation)
+            for parameter in parameters(factory, name):
+                needed = _factory(parameter)
                 if needed is not None:
-                    arguments.append((parameter, self._plan(needed, (*within, factory))))
-                elif annotation in self._provided:
-                    arguments.append((parameter, annotation))
-                elif not has_default:
+                    arguments.append((parameter.name, self._plan(needed, (*within, factory))))
+                elif parameter.annotation in self._provided:
+                    arguments.append((parameter.name, parameter.annotation))
+                elif not parameter.has_default:
                     known = ", ".join(kind.__name__ for kind in self._provided)
                     raise AppError(
-                        f"{name}, parameter {parameter}: nothing provides it; annotate it with Depends or with one of "
-                        f"these: {known}"
+                        f"{name}, parameter {parameter.name}: nothing provides it; annotate it with Depends or with "
+                        f"one of these: {known}"
                     )
             self._steps[factory] = _Step(factory, _Kind.of(factory), arguments)
         return factory
 
 
-def _factory(annotation: Any) -> Callable[..., Any] | None:
-    """Return the factory of `Annotated[T, Depends(factory)]`, if any."""
-    if typing.get_origin(annotation) is not typing.Annotated:
-        return None
-    factories = (getattr(marker, "dependency", None) for marker in annotation.__metadata__)
-    return next((factory for factory in factories if callable(factory)), None)
+def _factory(parameter: Parameter) -> Callable[..., Any] | None:
+    """Return the factory of `Annotated[T, Depends(factory)]` or `T = Depends(factory)`, if any."""
+    annotation = parameter.annotation
+    kind, *markers = typing.get_args(annotation) if typing.get_origin(annotation) is typing.Annotated else [annotation]
+    for marker in (*markers, parameter.default):
+        # FastAPI is optional. Its `Depends()` without an argument calls the parameter's class.
+        if any(base.__name__ == "Depends" for base in type(marker).__mro__):
+            factory: Callable[..., Any] = kind if marker.dependency is None else marker.dependency
+            return factory
+    return None

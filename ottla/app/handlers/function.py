@@ -13,7 +13,7 @@ from ottla.app.handlers.dependencies import Dependencies
 from ottla.app.handlers.errors import AppError, Drop
 from ottla.app.handlers.handler_threads import run_in_handler_thread
 from ottla.app.handlers.options import check_atomic, is_generator
-from ottla.app.handlers.parameters import parameters
+from ottla.app.handlers.parameters import is_kind, parameters
 from ottla.errors import ErrorCode, OttlaError
 
 WhenDropped = Callable[[Drop], None]
@@ -34,7 +34,7 @@ class Function:
         """
         self._timeout_s = timeout_s
         self._function = function
-        self._is_async = inspect.iscoroutinefunction(function)
+        self._is_async = is_kind(inspect.iscoroutinefunction, function)
         self.name = getattr(function, "__qualname__", repr(function))
         if is_generator(function):
             raise self._generator_error()
@@ -42,9 +42,9 @@ class Function:
         declared = parameters(function, self.name)
         self._dependencies = Dependencies(declared, provided)
         self.parameters = [
-            (name, annotation)
-            for name, annotation, has_default in declared
-            if not has_default and name not in self._dependencies.names
+            (each.name, each.annotation)
+            for each in declared
+            if not each.has_default and each.name not in self._dependencies.names
         ]
         """The names and annotations of the parameters that the caller supplies."""
 

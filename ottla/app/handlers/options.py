@@ -3,11 +3,11 @@
 import inspect
 import re
 import sys
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 from types import UnionType
 
 from ottla.app.handlers.errors import AppError, check_option
+from ottla.app.handlers.parameters import called_function, is_kind
 
 DRAIN_MAX_S = 24 * 86_400
 """The rebalance timeout is a 32-bit number of milliseconds."""
@@ -31,9 +31,7 @@ def check_topics(topics: Sequence[object]) -> None:
 
 def check_filter(function: object) -> None:
     """Raise AppError unless a filter returns its result when it is called."""
-    is_plain = (
-        callable(function) and not is_generator(function) and not _test_callable(inspect.iscoroutinefunction, function)
-    )
+    is_plain = callable(function) and not is_generator(function) and not is_kind(inspect.iscoroutinefunction, function)
     solution = "a plain function that returns True or False; an async handler can `raise Drop` instead"
     check_option("listen(filter)", function, solution, is_valid=function is None or is_plain)
 
@@ -60,10 +58,7 @@ def check_atomic(function: object, name: str) -> None:
     if transaction is None:
         return
     is_atomic = False
-    while inspect.ismethod(function) or isinstance(function, partial):
-        function = function.func if isinstance(function, partial) else function.__func__
-    if callable(function) and not inspect.isroutine(function):
-        function = inspect.getattr_static(type(function), "__call__")
+    function = called_function(function)
     while function is not None:
         if is_atomic and inspect.iscoroutinefunction(function):
             raise AppError(
@@ -81,9 +76,4 @@ def check_atomic(function: object, name: str) -> None:
 
 def is_generator(function: object) -> bool:
     """Return whether a call only creates a generator, and does not run the function's code."""
-    return _test_callable(inspect.isgeneratorfunction, function) or _test_callable(inspect.isasyncgenfunction, function)
-
-
-def _test_callable(kind: Callable[[object], bool], function: object) -> bool:
-    """Apply a test of `inspect` to a function or a callable object."""
-    return kind(function) or (callable(function) and kind(type(function).__call__))
+    return is_kind(inspect.isgeneratorfunction, function) or is_kind(inspect.isasyncgenfunction, function)
