@@ -69,7 +69,9 @@ class Relay:
 
     async def drain(self) -> None:
         """Send records until none wait. Raises SQLAlchemyError or OSError when the database is unavailable."""
-        await run_until_first_ends(self.run(), self.until_empty())
+        # A relay that is cancelled while it asks for the lease may get it, and the next one would have to wait.
+        if await self._database.run(has_free_row, self._name):
+            await run_until_first_ends(self.run(), self.until_empty())
 
     async def until_empty(self) -> None:
         """Wait until no record can be sent any more, whoever sends them. Refused rows stay, and those they hold."""

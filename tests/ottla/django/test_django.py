@@ -75,7 +75,7 @@ def _python(project: Path, *arguments: str) -> str:
 
 
 def test_the_tests_of_the_project_pass(project: Path) -> None:
-    assert "Ran 12 tests" in _python(project, "-m", "django", "test")
+    assert "Ran 13 tests" in _python(project, "-m", "django", "test")
 
 
 def test_ottla_run_loads_handlers_that_import_models(project: Path) -> None:
