@@ -79,24 +79,37 @@ async def _chunks(file: Path) -> AsyncIterator[bytes]:
 
 async def _standard_input() -> AsyncIterator[bytes]:
     loop = asyncio.get_running_loop()
-    chunks: asyncio.Queue[bytes] = asyncio.Queue(1)
+    chunks: asyncio.Queue[bytes | OSError] = asyncio.Queue(1)
+    has_room, has_ended = threading.Semaphore(), threading.Event()
 
     def read() -> None:
         take = _input()
-        while True:
-            chunk = take()
+        chunk: bytes | OSError | None = None
+        while chunk != b"":
             try:
-                asyncio.run_coroutine_threadsafe(chunks.put(chunk), loop).result()
+                chunk = take()
+            except OSError as error:
+                chunk = error
+            has_room.acquire()
+            if has_ended.is_set():
+                return
+            try:
+                loop.call_soon_threadsafe(chunks.put_nowait, chunk)
             except RuntimeError:
                 # The event loop has ended.
-                return
-            if not chunk:
                 return
 
     # A daemon thread, because a read from a terminal cannot be interrupted.
     threading.Thread(target=read, name="standard input", daemon=True).start()
-    while chunk := await chunks.get():
-        yield chunk
+    try:
+        while chunk := await chunks.get():
+            if isinstance(chunk, OSError):
+                raise chunk
+            has_room.release()
+            yield chunk
+    finally:
+        has_ended.set()
+        has_room.release()
 
 
 def _input() -> Callable[[], bytes]:

@@ -2,6 +2,7 @@
 
 import base64
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Annotated, Any, NamedTuple
 
 import msgspec
@@ -9,6 +10,18 @@ import msgspec
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord
 from ottla.records.record import Header
+
+_OTHER_EXPORTS = {
+    "tstype": (
+        "kcat",
+        (
+            "{key, value: .payload, partition, timestamp_ms: .ts, "
+            "headers: [.headers // [] | range(0; length; 2) as $i | .[$i:$i+2]]}"
+        ),
+    ),
+    "timestamp": ("rpk", "{key, value, partition, timestamp_ms: .timestamp, headers: [.headers[]? | [.key, .value]]}"),
+}
+"""By a field that gives them away. They are not read directly, because they do not keep bytes that are not text."""
 
 
 class JsonRecord(NamedTuple):
@@ -63,7 +76,19 @@ def decode(
             tuple((key, _bytes(value)) for key, value in decoded.headers) if decoded.headers else (),
         )
     except (msgspec.DecodeError, ValueError, TypeError, RecursionError) as error:
-        raise ClientError(f"{_line_excerpt(line)} is not a record: {error}") from None
+        raise ClientError(f"{_line_excerpt(line)} is not a record: {error}{_conversion(line)}") from None
+
+
+def _conversion(line: bytes | str) -> str:
+    """Return how to convert the export of another program, if the line looks like one."""
+    if len(line) < 10 and line.strip() in ("{", b"{"):
+        return "; put each record on one line, as `jq -c .` does"
+    with suppress(msgspec.DecodeError, ValueError, RecursionError):
+        fields = msgspec.json.decode(line, type=dict[str, msgspec.Raw])
+        for field, (program, conversion) in _OTHER_EXPORTS.items():
+            if field in fields:
+                return f"; if it is from {program}, convert it with `jq -c '{conversion}'`"
+    return ""
 
 
 class _JsonLine(msgspec.Struct, forbid_unknown_fields=True, gc=False):

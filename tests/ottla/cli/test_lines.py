@@ -1,17 +1,24 @@
 """Lines give the records of a clean file, however they were saved, and the format of records keeps every byte."""
 
+import asyncio
 import codecs
+import re
+import subprocess
+import threading
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ottla.cli import lines as reading
 from ottla.cli.kafka.console_producer import LineMessageReader
 from ottla.cli.line_formats import PlainLines, RecordLines, unescaped
 from ottla.cli.lines import LineSplitter
 from ottla.client.errors import ClientError
 from ottla.client.json_records import JsonRecord, encode
 from ottla.client.records import ConsumerRecord
+from tests.support.timeouts import LIMIT_S
 
 SAVED = {"utf-8": b"", "utf_8": codecs.BOM_UTF8, "utf-16-le": codecs.BOM_UTF16_LE, "utf-16-be": codecs.BOM_UTF16_BE}
 DATA = st.none() | st.binary() | st.text().map(str.encode)
@@ -84,6 +91,7 @@ def test_a_typed_line_needs_only_a_value_and_keeps_its_digits():
         (b'{"value":"a","timestamp_ms":99999999999999999999}', "timestamp_ms"),
         pytest.param(b'{"value":' + b"[" * 100_000, "Stack overflow", id="deep"),
         (b'{"value":"a"}', "no partition"),
+        (b"{", "jq -c"),
     ],
 )
 def test_a_bad_record_is_refused_with_its_cause(line, cause):
@@ -103,3 +111,45 @@ def test_a_bad_record_is_refused_with_its_cause(line, cause):
 )
 def test_the_console_producer_reads_lines_as_that_of_kafka(properties, line, key, value, headers):
     assert LineMessageReader(properties).parse(line) == JsonRecord("", value, key, headers=headers)
+
+
+@pytest.mark.needs("jq")
+@pytest.mark.parametrize(
+    "line",
+    [
+        b'{"partition":1,"tstype":"create","ts":5,"headers":["h","1","i",null],"key":"k","payload":"v"}',
+        b'{"key":"k","value":"v","headers":[{"key":"h","value":"1"},{"key":"i"}],"timestamp":5,"partition":1}',
+    ],
+    ids=["kcat", "rpk"],
+)
+def test_the_export_of_another_program_is_refused_with_a_command_that_converts_it(line):
+    parse = RecordLines("orders", keeps_partitions=True).parse
+    with pytest.raises(ClientError, match="convert it with") as refusal:
+        parse(line)
+    command = ["jq", "-c", re.search(r"`jq -c '(.*)'`", str(refusal.value))[1]]
+    converted = subprocess.run(command, input=line, capture_output=True, check=True).stdout
+    assert parse(converted) == JsonRecord("orders", b"v", b"k", 1, 5, (("h", b"1"), ("i", None)))
+
+
+async def test_an_error_of_standard_input_is_raised(monkeypatch):
+    monkeypatch.setattr(reading, "_input", lambda: Mock(side_effect=IsADirectoryError))
+    with pytest.raises(IsADirectoryError):
+        await anext(reading.lines())
+
+
+def test_the_thread_of_standard_input_is_silent_when_a_command_ends_early(monkeypatch):
+    read, errors = threading.Semaphore(0), []
+    monkeypatch.setattr(reading, "_input", lambda: lambda: read.release() or b"line\n")
+    monkeypatch.setattr(threading, "excepthook", errors.append)
+
+    async def take_one():
+        assert await anext(reading.lines()) == [b"line"]
+        for _ in range(3):
+            await asyncio.to_thread(read.acquire)
+
+    asyncio.run(take_one())
+    for thread in threading.enumerate():
+        if thread.name == "standard input":
+            thread.join(LIMIT_S)
+            assert not thread.is_alive()
+    assert not errors
