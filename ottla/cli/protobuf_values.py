@@ -1,6 +1,7 @@
 """The options --proto and --message, with which commands show and take Protobuf values as JSON."""
 
 import base64
+import math
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -14,9 +15,21 @@ if TYPE_CHECKING:
     from ottla.payloads.protobuf_json import MessageType
 
 Proto = Annotated[
-    Path | None,
+    list[Path] | None,
     typer.Option(
-        "--proto", metavar="FILE", help="Values are Protobuf, written as JSON: a .proto file or a descriptor set."
+        "--proto",
+        metavar="FILE",
+        help="Values are Protobuf, written as JSON: a .proto file or a descriptor set. Can be repeated.",
+    ),
+]
+ProtoPath = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--proto-path",
+        metavar="FOLDER",
+        exists=True,
+        file_okay=False,
+        help="With --proto: a folder in which imports are looked up first. Can be repeated.",
     ),
 ]
 MessageName = Annotated[
@@ -24,15 +37,15 @@ MessageName = Annotated[
 ]
 
 
-def chosen_values(proto: Path | None, name: str) -> ProtobufValues | None:
+def chosen_values(proto: list[Path] | None, roots: list[Path] | None, name: str) -> ProtobufValues | None:
     """Return what the options name; None without them. Exits if they are invalid."""
-    if proto is None and not name:
+    if not (proto or roots or name):
         return None
-    if proto is None or not name:
+    if not proto or not name:
         raise typer.BadParameter("give both --proto and --message, as in --proto shop.proto --message shop.Order")
     from ottla.payloads.protobuf_files import read_message_types
 
-    return ProtobufValues(read_message_types(proto).find_message(name))
+    return ProtobufValues(read_message_types(*proto, roots=roots or ()).find_message(name))
 
 
 class ProtobufValues:
@@ -41,6 +54,8 @@ class ProtobufValues:
     def __init__(self, message: MessageType) -> None:
         self._message = message
         self._has_reported_unknown = False
+        self.bytes_max: float = math.inf
+        """The limit of the topic. `encode` gives up as soon as a value exceeds it."""
 
     def as_fields(self, value: bytes | None, place: str) -> dict[str, Any]:
         """Return `value` and the fields that describe it, for a line of JSON. It is bytes if it does not decode."""
@@ -75,8 +90,14 @@ class ProtobufValues:
     def encode(self, text: bytes) -> bytes:
         """Return the Protobuf for some JSON. Raises ClientError."""
         from ottla.payloads.errors import PayloadError
+        from ottla.payloads.json_to_protobuf import TooLargeError
 
         try:
-            return self._message.encode(text)
+            return self._message.encode(text, self.bytes_max)
+        except TooLargeError as error:
+            raise ClientError(
+                f"{error}, the limit of the topic: make it smaller, compress it with -z, or raise the topic's "
+                "max.message.bytes"
+            ) from None
         except PayloadError as error:
             raise ClientError(str(error)) from None

@@ -13,7 +13,7 @@ import typer
 
 from ottla.cli import params, reports, runner
 from ottla.cli.completion import Topic
-from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
+from ottla.cli.protobuf_values import MessageName, Proto, ProtoPath, chosen_values
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, time_ms
 from ottla.client.admin import Admin
@@ -107,6 +107,7 @@ def produce(
     acks: Annotated[str, typer.Option(help="Which replicas must acknowledge a record: all, leader or none.")] = "all",
     max_block: Annotated[float, typer.Option(help="How many seconds to wait for the topic's metadata.")] = 5.0,
     proto: Proto = None,
+    proto_path: ProtoPath = None,
     message: MessageName = "",
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
@@ -133,7 +134,7 @@ def produce(
     if keep_partitions and not records:
         raise typer.BadParameter("it needs --records", param_hint="--keep-partitions")
     headers = tuple((key, os.fsencode(value)) for key, value in params.parse_pairs("--header", header or []))
-    to_protobuf = protobuf.encode if (protobuf := chosen_values(proto, message)) else None
+    to_protobuf = protobuf.encode if (protobuf := chosen_values(proto, proto_path, message)) else None
     plain = PlainLines(unescaped(key_separator), partition, headers, tombstones, to_protobuf)
     parse = RecordLines(topic, keep_partitions, to_protobuf).parse if records else plain.parse
     file = None if str(records or file) == "-" else records or file
@@ -142,6 +143,8 @@ def produce(
         settings: Any = {"acks": acks, "compression": compression.value, "max_block_s": max_block}
         async with Producer(bootstrap, **settings) as producer:
             await producer.partitions_for(topic)
+            if protobuf and compression is Codec.NONE:
+                protobuf.bytes_max = producer.largest_value(topic) or protobuf.bytes_max
             lines = LineProducer(
                 producer, topic, parse, by_key=bool(records) and not keep_partitions, prints_offsets=json
             )
@@ -178,6 +181,7 @@ def consume(
     isolation_level: Isolation = "read_committed",
     format_: Format = "%v\\n",
     proto: Proto = None,
+    proto_path: ProtoPath = None,
     message: MessageName = "",
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
@@ -197,7 +201,7 @@ def consume(
     if group and partition:
         raise typer.BadParameter("--group cannot be combined with --partition: the group assigns the partitions")
     start = "earliest" if from_beginning else _start(offset, timestamp)
-    protobuf = chosen_values(proto, message)
+    protobuf = chosen_values(proto, proto_path, message)
     try:
         printer = Printer(sys.stdout.buffer, "json" if json else format_, protobuf)
     except ValueError as error:

@@ -1,13 +1,15 @@
-"""Reads the messages of a descriptor set, or of a `.proto` file."""
+"""Reads the messages of descriptor sets and `.proto` files."""
 
 import importlib.util
 import os
+import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
-from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 from google.protobuf.message import DecodeError
 
 from ottla.common.text_files import TextFileError, read_text
@@ -18,13 +20,24 @@ from ottla.payloads.protobuf_json import MessageTypes
 SET_BYTES_MAX = 32 << 20
 COMPILE_S = 60.0
 WRITE_A_SET = "`protoc --include_imports --descriptor_set_out=shop.binpb shop.proto`"
+PROBLEMS_SHOWN = 10
+_IMPORT = re.compile(r"""\bimport[ \t]+(?:public |weak |option )?[ \t]*["']([\w./-]{1,200})["']""")
+_PACKAGE = re.compile(r"\bpackage[ \t]+([\w.]{1,200})[ \t]*;")
 
 
-def read_message_types(path: Path) -> MessageTypes:
-    """Read a file, which is compiled if its name ends with `.proto`. This blocks. Raises PayloadError."""
+def read_message_types(*paths: Path, roots: Sequence[Path] = ()) -> MessageTypes:
+    """Read files, and compile those whose names end with `.proto`. This blocks. Raises PayloadError.
+
+    Args:
+        roots: The folders in which imports are looked up first.
+    """
+    return MessageTypes(*(_read_set(path, roots) for path in paths))
+
+
+def _read_set(path: Path, roots: Sequence[Path]) -> list[FileDescriptorProto]:
     try:
         if path.suffix.lower() == ".proto":
-            data = _compile(path)
+            data = _compile(path, roots)
         else:
             with path.open("rb") as file:
                 data = file.read(SET_BYTES_MAX + 1)
@@ -39,23 +52,23 @@ def read_message_types(path: Path) -> MessageTypes:
         files = []
     if not files:
         raise PayloadError(f"{path} is neither a .proto file nor a descriptor set, as {WRITE_A_SET} writes it")
-    return MessageTypes(files)
+    return files
 
 
-def _compile(path: Path) -> bytes:
-    text = read_text(path)
+def _compile(path: Path, given_roots: Sequence[Path] = ()) -> bytes:
+    # The compiler takes any bytes in a comment.
+    text = read_text(path, errors="surrogateescape")
     if importlib.util.find_spec("grpc_tools") is None:
         raise PayloadError(
             f"{path} needs a compiler: run `pip install 'ottla[protobuf]'`, or use a descriptor set from {WRITE_A_SET}"
         )
-    folder = path.resolve().parent
     with tempfile.TemporaryDirectory() as temporary:
-        # The compiler reads only UTF-8.
-        source, output = Path(temporary) / "source" / path.name, Path(temporary) / "set"
+        # The compiler does not read UTF-16. Under its own name, the copy would hide an import.
+        source, output = Path(temporary) / "source" / f"given-{path.name}", Path(temporary) / "set"
         source.parent.mkdir()
-        source.write_text(text, encoding="utf-8")
-        # Imports are relative to a root that the file does not name. Packages bring files such as google/type/*.proto.
-        roots = [source.parent, folder, *folder.parents, Path.cwd(), *filter(os.path.isdir, sys.path)]
+        source.write_text(text, encoding="utf-8", errors="surrogateescape")
+        # Packages bring files such as google/type/*.proto.
+        roots = [source.parent, *given_roots, *_likely_roots(path.resolve(), text), *filter(os.path.isdir, sys.path)]
         command = [sys.executable, "-P", "-m", "grpc_tools.protoc", *(f"--proto_path={root}" for root in roots)]
         command += ["--include_imports", f"--descriptor_set_out={output}", str(source)]
         try:
@@ -65,6 +78,28 @@ def _compile(path: Path) -> bytes:
         except subprocess.TimeoutExpired:
             raise PayloadError(f"{path} was not compiled within {COMPILE_S:g} s: use a descriptor set") from None
         if done.returncode:
-            problems = done.stderr.decode(errors="replace").replace(str(source), str(path)).strip()
-            raise PayloadError(f"{path} does not compile: {problems}")
+            problems = done.stderr.decode(errors="replace").replace(str(source), str(path))
+            raise _compile_error(path, problems.replace(source.name, path.name))
         return output.read_bytes()
+
+
+def _likely_roots(path: Path, text: str) -> list[Path]:
+    """Imports are relative to a root that a file does not name. Return the candidates, the most likely first."""
+    imports = _IMPORT.findall(text)
+    package = tuple(match[1].split(".")) if (match := _PACKAGE.search(text)) else ()
+
+    def evidence(root: Path) -> tuple[int, bool]:
+        found = sum(root / name != path and (root / name).is_file() for name in imports)
+        return found, bool(package) and root.joinpath(*package) == path.parent
+
+    return sorted([*path.parents, Path.cwd()], key=evidence, reverse=True)
+
+
+def _compile_error(path: Path, problems: str) -> PayloadError:
+    lines = [line for line in problems.splitlines() if ": warning: " not in line][:PROBLEMS_SHOWN]
+    if "File not found" in problems or "recursively imports" in problems:
+        lines.append(
+            "Name the folder in which the paths of the imports begin with --proto-path, or use a descriptor set from "
+            f"`buf build -o shop.binpb` or {WRITE_A_SET}"
+        )
+    return PayloadError(f"{path} does not compile: " + "\n".join(lines))

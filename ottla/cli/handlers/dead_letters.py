@@ -12,7 +12,7 @@ import typer
 
 from ottla.cli import exits, params, reports, runner, waits
 from ottla.cli.completion import Group, topic_names
-from ottla.cli.protobuf_values import MessageName, Proto, chosen_values
+from ottla.cli.protobuf_values import MessageName, Proto, ProtoPath, chosen_values
 from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, echo_time, time_ms
 from ottla.common.commands import command_line
@@ -90,6 +90,7 @@ def show(
     group: Group,
     number: Number,
     proto: Proto = None,
+    proto_path: ProtoPath = None,
     message: MessageName = "",
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
@@ -102,7 +103,7 @@ def show(
         async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
             return await dead_letters.dead_letter(number)
 
-    protobuf = chosen_values(proto, message)
+    protobuf = chosen_values(proto, proto_path, message)
     entry, dead_letter = runner.ask(work())
     decoded = msgspec.to_builtins(protobuf.as_fields(dead_letter.value, f"dead letter {number}")) if protobuf else {}
     if json:

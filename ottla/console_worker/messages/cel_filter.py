@@ -6,6 +6,7 @@ strings; the worker's limits for memory and CPU time end it then.
 
 import platform
 import re
+from decimal import Decimal
 from typing import Any
 
 from google.protobuf.struct_pb2 import Struct
@@ -57,7 +58,10 @@ class CelFilter:
     def is_true_for(self, variables: dict[str, Any]) -> bool:
         """Evaluate the expression. Raises CelFilterError, such as for a missing field, and CelMemoryError."""
         try:
-            result = self._program.eval(data=_with_zero_bytes(variables) if r"\x00" in repr(variables) else variables)
+            text = repr(variables)
+            if "Decimal(" in text:
+                variables = _with_integers(variables)
+            result = self._program.eval(data=_with_zero_bytes(variables) if r"\x00" in text else variables)
             value = result.value()
         except MemoryError:
             raise CelMemoryError(
@@ -68,6 +72,15 @@ class CelFilter:
         if isinstance(value, bool):
             return value
         raise CelFilterError(_reason(value) if result.type() == self._error_type else "it is neither true nor false")
+
+
+def _with_integers(value: Any) -> Any:
+    """Return a value with integers for the large numbers of Protobuf, which JSON shows in quotes."""
+    if isinstance(value, list):
+        return [_with_integers(item) for item in value]
+    if isinstance(value, dict):
+        return {name: _with_integers(field) for name, field in value.items()}
+    return int(value) if isinstance(value, Decimal) else value
 
 
 def _with_zero_bytes(value: Any) -> Any:

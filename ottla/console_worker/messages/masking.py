@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from decimal import Decimal
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from typing import Any
@@ -79,7 +80,7 @@ class ValueMask:
             # This may be JSON inside of a string.
             is_nested = self._fields and part.lstrip()[:1] in ("{", "[")
             return MASKED if is_nested else self._mask_patterns(part)
-        if isinstance(part, int | float) and self._mask_patterns(str(part)) != str(part):
+        if isinstance(part, int | float | Decimal) and self._mask_patterns(str(part)) != str(part):
             return MASKED
         return part
 

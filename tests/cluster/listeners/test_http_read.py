@@ -194,7 +194,7 @@ def test_a_query_has_the_fields_of_json() -> None:
 
 def test_a_body_may_have_a_map() -> None:
     assert dict(read_json(pb.PullRequest, b'{"priorities":{"orders":2}}').priorities) == {"orders": 2}
-    for invalid in (b"[{}]", b'{"a":null}', b'{"a":{}}', b'{"%b":1}' % (b"a" * 250)):
+    for invalid in (b"[{}]", b'{"a":null}', b'{"a":{}}', b'{"a":1.5}'):
         with pytest.raises(InvalidRequestError):
             read_json(pb.PullRequest, b'{"priorities":%b}' % invalid)
 

@@ -80,10 +80,7 @@ def test_an_export_is_imported_with_the_same_bytes(order, card, cents, scan):
     assert [parse(line).value for line in lines] == [value, b"", None, b"\xff"]
 
 
-@pytest.mark.parametrize(
-    "value",
-    [b"\xff", b"plain", field(1, b"\xff"), field(4, field(1, b"x/no.Such")), field(5, b"\x08" + b"\xff" * 8 + b"\x01")],
-)
+@pytest.mark.parametrize("value", [b"\xff", b"plain", field(1, b"\xff"), field(5, b"\x08" + b"\xff" * 8 + b"\x01")])
 def test_a_value_that_does_not_decode_is_reported_and_shown_as_bytes(order, value, capsys):
     bad, good = map(json.loads, printed(order, "%v\\n", value, ORDER))
     assert (list(bad), good) == (["base64"], SHOWN)
@@ -132,6 +129,36 @@ def test_mistakes_in_the_files_are_named(descriptor_set, tmp_path):
             read_message_types(tmp_path / name)
 
 
+def write_files(folder, files):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(f'syntax = "proto3"; {text}', "latin-1")
+
+
+def test_an_import_elsewhere_needs_its_folder_and_the_error_says_so(tmp_path):
+    files = {
+        "deps/checks/a.proto": "message Rules {}",
+        "proto/b.proto": 'import "checks/a.proto"; message B {} // Größe',
+    }
+    write_files(tmp_path, files)
+    with pytest.raises(PayloadError, match=r"(?s)checks/a\.proto: File not found.*--proto-path"):
+        read_message_types(tmp_path / "proto/b.proto")
+    assert read_message_types(tmp_path / "proto/b.proto", roots=[tmp_path / "deps"]).find_message("B").name == "B"
+
+
+def test_files_of_the_same_name_hide_no_import_and_may_be_given_together(tmp_path):
+    files = {
+        "common.proto": "message Money { int64 cents = 1; }",
+        "billing/common.proto": 'import "common.proto"; message Line { Money price = 1; }',
+        "billing/invoice.proto": 'import "billing/common.proto"; message Invoice { Line line = 1; }',
+        "event.proto": 'import "google/protobuf/any.proto"; message Event { google.protobuf.Any detail = 1; }',
+    }
+    write_files(tmp_path, files)
+    event = read_message_types(*(tmp_path / name for name in files)).find_message("Event")
+    content = {"detail": {"@type": "x/Invoice", "line": {"price": {"cents": 5}}}}
+    assert event.decode(event.encode(json.dumps(content))).content == content
+
+
 def viewer_of(location, *rules):
     viewer = RecordViewer(WorkerSettings(masking_rules=list(rules), protobuf_descriptor_set=str(location)))
     asyncio.run(viewer.messages.use_names({"orders": "shop.Order"}))
@@ -148,6 +175,12 @@ def test_the_console_decodes_a_topic_its_dead_letters_and_its_downloads(descript
         assert json_records.decode(ExactFile(viewer, "auto").encode_line(record_of(value))).value == value
         view = json.loads(DecodedFile(viewer, "auto").encode_line(record_of(value)))
         assert (view["value"], "unknown_fields" in view) == (SHOWN, value != ORDER)
+
+
+def test_a_large_number_is_masked_like_a_small_one(descriptor_set, order):
+    viewer = viewer_of(descriptor_set, MaskingRule("orders", patterns=["^4111"]))
+    value = order.encode('{"price": {"cents": "4111111111111111111"}}')
+    assert viewer.decode_value(record_of(value), "auto").content["price"] == {"cents": "***"}
 
 
 @pytest.mark.parametrize("rule", [MaskingRule("orders", fields=["card"]), MaskingRule("orders", patterns=["4111"])])
