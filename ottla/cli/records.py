@@ -123,8 +123,7 @@ def produce(
     from ottla.cli.producing import LineProducer
     from ottla.client.producer import Producer
 
-    if acks not in ("all", "leader", "none"):
-        raise typer.BadParameter("all, leader or none", param_hint="--acks")
+    _check_acks(acks)
     if sum(map(bool, (values, file, records))) > 1:
         raise typer.BadParameter("give only one of values, --file and --records")
     if records and (key_separator or header or tombstones or partition is not None):
@@ -137,6 +136,7 @@ def produce(
     to_protobuf = protobuf.encode if (protobuf := chosen_values(proto, proto_path, message)) else None
     plain = PlainLines(unescaped(key_separator), partition, headers, tombstones, to_protobuf)
     parse = RecordLines(topic, keep_partitions, to_protobuf).parse if records else plain.parse
+    by_key = bool(records) and not keep_partitions
     file = None if str(records or file) == "-" else records or file
 
     async def work() -> int:
@@ -145,9 +145,7 @@ def produce(
             await producer.partitions_for(topic)
             if protobuf and compression is Codec.NONE:
                 protobuf.bytes_max = producer.largest_value(topic) or protobuf.bytes_max
-            lines = LineProducer(
-                producer, topic, parse, by_key=bool(records) and not keep_partitions, prints_offsets=json
-            )
+            lines = LineProducer(producer, topic, parse, by_key=by_key, prints_offsets=json)
             if (records or protobuf) and file is not None and file.is_file():
                 await runner.with_admin(bootstrap, partial(lines.check, file))
             return await lines.send(_arguments(values) if values else lines.read(file))
@@ -155,6 +153,11 @@ def produce(
     sent = runner.run(work())
     if not json:
         echo(f"sent {counted(sent, 'record')} to {topic}", err=True)
+
+
+def _check_acks(acks: str) -> None:
+    if acks not in ("all", "leader", "none"):
+        raise typer.BadParameter("all, leader or none", param_hint="--acks")
 
 
 async def _arguments(values: list[str]) -> AsyncIterator[list[bytes]]:
