@@ -693,7 +693,8 @@ class Subscription(_message.Message):
     max_processing_ms: _builtins.int
     """Like Kafka's max.poll.interval.ms. If the stream has records in flight and sends no request for this long, it ends
     with UNAVAILABLE, and other members get its partitions. Every request restarts the time, even an empty one.
-    0: no limit; otherwise 1,000 to 86,400,000 (a day).
+    1,000 to 86,400,000 (a day). 0: five minutes, and after each such end twice as long for the records that were in
+    flight, up to a day. Such an end uses up none of max_deliveries.
     """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...

@@ -5,6 +5,7 @@ from contextlib import suppress
 from itertools import chain
 
 from ottla.cluster.groups.consumer.host import HostNode
+from ottla.cluster.messaging.consumers import overruns
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
@@ -14,7 +15,7 @@ from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, InFlightRecords
 from ottla.cluster.messaging.consumers.leases import Leases
-from ottla.cluster.messaging.consumers.nacks import NegativeAck
+from ottla.cluster.messaging.consumers.nacks import STREAM_ENDED, NegativeAck
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
@@ -130,7 +131,19 @@ class HostedConsumer:
         has ended the stream itself.
         """
         if self._options.max_deliveries and self.state.phase in ("open", "draining"):
-            self.records.abandon()
+            self.records.abandon(STREAM_ENDED, may_give_up=True)
+        self.leave(0)
+
+    def processing_limit_ms(self) -> int:
+        """Return how long a client that has set no limit may be silent with its present records."""
+        records = self.records
+        in_flight = chain.from_iterable(map(records.with_clients, records.partitions))
+        return overruns.limit_after(records.last_failures(in_flight).values())
+
+    def overrun(self, limit_ms: int) -> None:
+        """Leave the group because the client has exceeded `processing_limit_ms`. Its records get more time."""
+        if self.state.phase in ("open", "draining"):
+            self.records.abandon(overruns.overrun(limit_ms), may_give_up=False)
         self.leave(0)
 
     def ended(self) -> None:

@@ -17,7 +17,7 @@ from typing import NamedTuple, Protocol
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import format_ack_id, parse_ack_id, tag_of
 from ottla.cluster.messaging.consumers.leases import Leases, parse_lease
-from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, STREAM_ENDED, TOO_LARGE
+from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, TOO_LARGE
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.record_memory import PARTITION_BYTES, GroupConsumer, RecordMemory
 from ottla.common.concurrency import wait_for_event
@@ -327,15 +327,15 @@ class InFlightRecords:
         self.dispatcher.on_failure(delivery.record.offset, TOO_LARGE._replace(message=reason), failure)
         self._end_delivery(delivery)
 
-    def abandon(self, unsent: DeliveredRecord | None, *, alone: bool) -> None:
+    def abandon(self, unsent: DeliveredRecord | None, reason: FailureReason, *, alone: bool) -> None:
         """End deliveries to a client that has disconnected.
 
         `unsent` never reached the client, so it stays in flight, and `drain` returns it without counting a delivery.
-        `alone` says that the client had only one record.
+        `alone` says that the client had only one record, which is then to blame.
         """
         for delivery in tuple(self.deliveries.values()):
             if delivery is not unsent:
-                self.dispatcher.on_abandon(delivery.record.offset, STREAM_ENDED, alone=alone)
+                self.dispatcher.on_abandon(delivery.record.offset, reason, alone=alone)
                 self._end_delivery(delivery)
 
     def miss_deadline(self, ack_id: str, max_deliveries: int, *, alone: bool) -> None:

@@ -277,9 +277,9 @@ class OutstandingRecords:
         if held is not None:
             self.return_unprocessed(held.ack_id)
 
-    def abandon(self) -> None:
+    def abandon(self, reason: FailureReason, *, may_give_up: bool) -> None:
         """Count all records of a disconnected client as delivered, because it did not ack or nack them."""
         held = self._held_record()
-        alone = self.count - (held is not None) == 1
+        alone = may_give_up and self.count - (held is not None) == 1
         for partition in tuple(self._partitions.values()):
-            partition.abandon(held, alone=alone)
+            partition.abandon(held, reason, alone=alone)

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.limits.processing_limit import STEPS_MIN, ProcessingLimit, ProcessingTimeoutError
 
 
@@ -27,7 +28,7 @@ class ManualTimers:
 async def test_a_paused_node_reads_requests_before_it_ends_a_stream(steps_before: int) -> None:
     timers: Any = ManualTimers()
     errors: list[ProcessingTimeoutError] = []
-    limit = ProcessingLimit(1000, timers, lambda: False, errors.append)
+    limit = ProcessingLimit(1000, lambda: 1000, timers, lambda: False, errors.append)
     limit.note_write(has_records=True)
     limit.note_written()
     for _ in range(steps_before):
@@ -39,3 +40,17 @@ async def test_a_paused_node_reads_requests_before_it_ends_a_stream(steps_before
     limit.note_request(has_records=False)
     timers.expire()
     assert (errors, timers.waiting) == ([], [])
+
+
+@pytest.mark.virtual_time
+async def test_a_longer_limit_lasts_for_one_wait() -> None:
+    errors: list[ProcessingTimeoutError] = []
+    granted_ms = [86_400_000, 0]
+    limit = ProcessingLimit(300_000, lambda: granted_ms.pop(0), CoarseTimers(), lambda: False, errors.append)
+    limit.note_write(has_records=True)
+    await asyncio.sleep(86_400)
+    limit.note_request(has_records=True)
+    await asyncio.sleep(300)
+    assert not errors
+    await asyncio.sleep(6)
+    assert [error.limit_ms for error in errors] == [300_000]

@@ -95,9 +95,9 @@ class Group:
 
 
 @asynccontextmanager
-async def group_with_record() -> AsyncIterator[Group]:
+async def group_with_record(limit_s: float = LIMIT_S) -> AsyncIterator[Group]:
     cluster = await small_cluster(1)
-    async with asyncio.timeout(20 * LIMIT_S), asyncio.TaskGroup() as tasks:
+    async with asyncio.timeout(20 * limit_s), asyncio.TaskGroup() as tasks:
         group = Group(cluster, tasks)
         await group.publish("a")
         yield group
@@ -152,11 +152,22 @@ async def test_empty_requests_extend_the_time_and_an_idle_stream_has_no_limit() 
         await group.streams[0]
 
 
-async def test_a_stream_without_the_option_has_no_limit() -> None:
-    async with group_with_record() as group:
-        await group.join(0).next_record()
-        await asyncio.sleep(15 * LIMIT_S)
-        assert not group.streams[0].done()
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("options", [{"max_deliveries": 1}, {"order": pb.DELIVERY_ORDER_PIPELINED}], ids=str)
+async def test_without_the_option_a_job_gets_five_minutes_and_then_ten(options: dict[str, int]) -> None:
+    async with group_with_record(300) as group:
+        hung = group.join(0, **options)
+        await hung.next_record()
+        received_s, slow = now_s(), group.join(0, **options)
+        record = await slow.next_record()
+        assert 300 <= now_s() - received_s < 310
+        assert "300000 ms (max_processing_ms)" in hung.status
+        assert record.last_failure.message == "its consumer was silent for 5 minutes"
+        await asyncio.sleep(599)
+        slow.say(pb.ConsumeRequest(ack=[record.ack_id]))
+        while not (acked := (await slow.responses.get()).acked):
+            pass
+        assert acked == [record.ack_id]
 
 
 async def test_the_time_in_which_a_quota_withholds_records_does_not_count() -> None:

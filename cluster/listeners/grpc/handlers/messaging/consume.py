@@ -25,6 +25,7 @@ from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
+from ottla.cluster.messaging.consumers.overruns import FIRST_LIMIT_MS
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import Caller
@@ -195,8 +196,13 @@ class _ConsumeSession:
         self._window: AdaptiveWindow | None = None
         if not subscription.max_outstanding_records:
             self._window = AdaptiveWindow(consumer.limit, processing_timers, consumer.changed)
+        self._max_processing_ms = subscription.max_processing_ms
         self.processing = ProcessingLimit(
-            subscription.max_processing_ms, processing_timers, lambda: stream.is_throttled, self._remove_member
+            self._max_processing_ms or FIRST_LIMIT_MS,
+            self._processing_limit_ms,
+            processing_timers,
+            lambda: stream.is_throttled,
+            self._remove_member,
         )
 
     async def read(self) -> None:
@@ -285,16 +291,24 @@ class _ConsumeSession:
             await self._stream.write(self._response() or pb.ConsumeResponse())
         return state.error
 
+    def _processing_limit_ms(self) -> int:
+        return self._max_processing_ms or self._consumer.processing_limit_ms()
+
     def _remove_member(self, error: ProcessingTimeoutError) -> None:
         """Leave the group now, because `send` may be blocked in a write.
 
         gRPC sends a status only after earlier responses, so the client gets the error when it reads again.
         """
         consumer = self._consumer
-        log.warning("a client exceeded max_processing_ms", group=self._group, member=consumer.member_id)
+        log.warning(
+            "a client exceeded max_processing_ms", group=self._group, member=consumer.member_id, ms=error.limit_ms
+        )
         self._sent_leaving = True
         consumer.state.fail(error)
-        consumer.abandon()
+        if self._max_processing_ms:
+            consumer.abandon()
+        else:
+            consumer.overrun(error.limit_ms)
 
     async def _collect_acknowledgements(self) -> None:
         """Pause while the client is busy, so that the next response has room for many records."""
