@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ottla.cli import params, reports, runner
+from ottla.cli import exits, params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.client.admin import Admin
 from ottla.errors import OttlaError
@@ -171,12 +171,30 @@ def _state(broker: Any) -> str:
 @cluster_app.command(name="raise-level")
 def raise_level(
     level: Annotated[int, typer.Argument(metavar="LEVEL")],
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only list the principals that would lose a right.")
+    ] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask if principals lose a right.")] = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
-    """Raise the metadata level once all nodes have been upgraded. This cannot be undone."""
+    """Raise the metadata level once all nodes have been upgraded. This cannot be undone.
+
+    It first lists the principals that lose a right at that level, and then asks in a terminal.
+    """
+    from ottla.cli.security.lost_rights import lost_rights, report_lines
+
+    lost = runner.ask_admin(bootstrap, lambda admin: lost_rights(admin, level))
+    facts = {"lost_rights": [each._asdict() for each in lost]}
+    if dry_run:
+        reports.report(json, facts, *(report_lines(lost) or ["no principal would lose a right"]))
+        return
+    for line in report_lines(lost):
+        echo(line, err=True)
+    if lost and exits.may_ask(yes=yes):
+        exits.confirm(f"Raise the metadata level to {level}?", "nothing was changed")
     reached = runner.ask_admin(bootstrap, lambda admin: admin.update_metadata_level(level))
-    reports.report(json, {"metadata_level": reached}, f"the metadata level is now {reached}")
+    reports.report(json, {"metadata_level": reached, **facts}, f"the metadata level is now {reached}")
 
 
 @quorum_app.command(name="describe")

@@ -12,6 +12,7 @@ RETRY_LOG, DEAD_LETTERS, REPLIES, SCHEDULE = "retry-log", "dead-letters", "repli
 SUFFIXES = tuple(f".{ending}" for ending in (RETRY_LOG, DEAD_LETTERS, REPLIES, SCHEDULE))
 GROUP_MAX = 160
 """The characters of a group's name that its topics show."""
+_HASH_CHARS = 9
 _PLAIN_GROUP = re.compile(r"\w+([.-]\w+)*", re.ASCII)
 
 
@@ -37,6 +38,28 @@ def copies_of(topic: str, topics: Collection[str]) -> list[str]:
     prefixes = {f"{name.partition('.')[0]}." for name in topics if name.endswith(RETRY_LOG)}
     handling = [prefix for prefix in prefixes if _name(prefix, topic, RETRY_LOG) in topics]
     return [name for prefix in handling for name in (_name(prefix, topic, RETRY_LOG), prefix + DEAD_LETTERS)]
+
+
+def source_of(topic: str) -> str | None:
+    """Return the topic that a retry log belongs to; None for another name. See `is_retry_log_of` for the longest."""
+    rest = topic.partition(".")[2]
+    return rest.removesuffix(f".{RETRY_LOG}") if rest.endswith(f".{RETRY_LOG}") else None
+
+
+def is_retry_log_of(topic: str, source: str, *, prefixed: bool) -> bool:
+    """Return whether a retry log with NAME_MAX characters, whose source may be cut off, can belong to this one.
+
+    With `prefixed`, `source` stands for all topics that begin with it.
+    """
+    if not prefixed:
+        return topic == _name(f"{topic.partition('.')[0]}.", source, RETRY_LOG)
+    shown = source_of(topic) or ""
+    return shown.startswith(source) or source.startswith(shown[:-_HASH_CHARS])
+
+
+def has_dead_letters(topic: str) -> bool:
+    """Return whether a topic has the name of a group's dead letters."""
+    return topic.endswith(f".{DEAD_LETTERS}")
 
 
 def retry_log(group: str, topic: str) -> str:
@@ -75,7 +98,7 @@ def _name(prefix: str, subject: str, ending: str) -> str:
     """Build a valid topic name. Invalid characters are replaced; a hash then keeps the names distinct."""
     name, room = re.sub(r"[^a-zA-Z0-9._-]", "-", subject), NAME_MAX - len(prefix) - len(ending) - 1
     if name != subject or len(name) > room:
-        name = f"{name[: room - 9]}-{_digest(subject)[:8]}"
+        name = f"{name[: room - _HASH_CHARS]}-{_digest(subject)[: _HASH_CHARS - 1]}"
     return f"{prefix}{name}.{ending}"
 
 

@@ -75,15 +75,15 @@ class StandardAuthorizer:
         self._super_users = frozenset(super_users)
         self._allow_if_no_acl = allow_if_no_acl
         self._loaded = False
-        self._rules = AclRules(metadata.image.acls, allow_if_no_acl=allow_if_no_acl)
+        self._rules = AclRules(metadata.image.acls, metadata.image.metadata_level, allow_if_no_acl=allow_if_no_acl)
         self._cache: dict[tuple[str, str, Operation, ResourceKind, str | None], bool] = {}
         self._reported: AccessQuestion | None = None
         self._reported_s = 0.0
 
     @property
     def revision(self) -> object:
-        """The ACLs of the newest image."""
-        return self._metadata.image.acls
+        """The rules of the newest image."""
+        return self._follow_image()
 
     def mark_loaded(self) -> None:
         """Begin to answer. Until now the image may have had ACLs that were deleted while this node was down."""
@@ -140,8 +140,8 @@ class StandardAuthorizer:
         if principal in self._super_users or (not caller.listener and is_broker(caller)):
             return True
         key = (principal, caller.host, operation, kind, name)
-        allowed = self._cache.get(key) if self._rules.acls is self._metadata.image.acls else None
-        if allowed is not None:
+        self._follow_image()
+        if (allowed := self._cache.get(key)) is not None:
             return allowed
         rules = self._newest_rules()
         question = AccessQuestion(principal, caller.host, operation, kind, name or "")
@@ -155,9 +155,12 @@ class StandardAuthorizer:
     def _newest_rules(self) -> AclRules:
         if not self._loaded:
             raise NotCaughtUpError("this node has just started and does not know the ACLs yet: try again")
-        acls = self._metadata.image.acls
-        if self._rules.acls is not acls:
-            self._rules = AclRules(acls, allow_if_no_acl=self._allow_if_no_acl)
+        return self._follow_image()
+
+    def _follow_image(self) -> AclRules:
+        image = self._metadata.image
+        if self._rules.acls is not image.acls or self._rules.metadata_level != image.metadata_level:
+            self._rules = AclRules(image.acls, image.metadata_level, allow_if_no_acl=self._allow_if_no_acl)
             self._cache.clear()
         return self._rules
 

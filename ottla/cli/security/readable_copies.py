@@ -10,6 +10,7 @@ from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import is_retry_topic_of
 from ottla.v1 import admin_pb2 as pb
 
+OF_A_NEW_GROUP = topic_names.dead_letters("any-new-group")
 COPIES_MAX = 100
 """The number of topics whose rights are checked, with one request each."""
 
@@ -44,7 +45,7 @@ async def warnings(admin: Admin, denied: pb.Acl) -> list[str]:
         lines.append(f"  {command}")
     if len(copies) > COPIES_MAX:
         lines.append(f"warning: did not check {counted(len(copies) - COPIES_MAX, 'more topic')} with copies of {name}")
-    future = await admin.explain_access(principal, "read", TOPIC, topic_names.dead_letters("any-new-group"), host=host)
+    future = await admin.explain_access(principal, "read", TOPIC, OF_A_NEW_GROUP, host=host)
     if future.allowed:
         lines.append(
             f"warning: {principal} may read new topics, and so the retry log and the dead letters of any group that "

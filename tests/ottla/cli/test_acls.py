@@ -185,10 +185,11 @@ def test_a_denial_warns_of_readable_copies_and_prints_the_rule_that_closes_them(
     ):
         assert ottla(f"topics create {topic} --partitions 1").code == 0
     ottla("acls add --allow User:ANONYMOUS --operation all --topic payroll --topic hr.payroll.retry-log")
-    ottla("acls add --allow User:eve --operation read --topic hr.payroll.retry-log")
+    ottla("acls add --allow User:eve --operation read --topic hr. --prefixed")
+    ottla("acls add --allow User:ANONYMOUS --operation all --topic hr. --prefixed")
     explain = "acls explain --principal User:eve --operation read --topic payroll"
     for done in (ottla("acls add --deny User:eve --operation all --topic payroll"), ottla(explain)):
-        assert "failed records of payroll in hr.dead-letters, hr.payroll.retry-log, payroll-hr-dlt. This" in done.err
+        assert "failed records of payroll in hr.dead-letters, payroll-hr-dlt. This" in done.err
     (rule,) = (line.split(maxsplit=1)[1] for line in done.err.splitlines() if line.startswith("  ottla"))
     assert ottla(rule).code == 0
     assert "failed records" not in ottla(explain).err

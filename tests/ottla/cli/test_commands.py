@@ -189,7 +189,7 @@ def test_wrong_settings_are_refused_by_name(ottla: Ottla) -> None:
 
 def test_the_metadata_level_is_raised_and_never_lowered(ottla: Ottla) -> None:
     now = ottla("cluster describe --json").facts["metadata_level"]
-    assert ottla(f"cluster raise-level {now} --json").facts == {"metadata_level": now}
+    assert ottla(f"cluster raise-level {now} --json").facts == {"metadata_level": now, "lost_rights": []}
     for level, said in ((now - 1, "cannot be lowered"), (99, "upgrade all nodes first")):
         done = ottla(f"cluster raise-level {level}")
         assert done.code == 1, done

@@ -59,8 +59,8 @@ EVERYTHING = (allow(Operation.ALL, TOPIC, "*"), allow(Operation.ALL, GROUP, "*")
 class SecuredNode(SimCluster):
     has_kafka = True
 
-    def __init__(self) -> None:
-        super().__init__(1, 1, authorizer_class_name="standard", super_users="User:root")
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(1, 1, authorizer_class_name="standard", super_users="User:root", **settings)
         self.static |= {"offsets.topic.num.partitions": "1", "auto.create.topics.enable": "true"}
         self.channels = SimChannels(self)
 
@@ -110,9 +110,9 @@ class SecuredNode(SimCluster):
 
 
 @asynccontextmanager
-async def secured_node() -> AsyncIterator[SecuredNode]:
+async def secured_node(**settings: Any) -> AsyncIterator[SecuredNode]:
     """One node with the topic orders and the group billing, and without ACLs. SDK clients connect to it."""
-    node = SecuredNode()
+    node = SecuredNode(**settings)
     await node.found()
     try:
         await until(lambda: node.node(1).serves, 10, "the node to serve")

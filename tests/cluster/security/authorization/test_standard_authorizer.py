@@ -96,7 +96,7 @@ def test_the_right_for_any_topic_agrees_with_trying_all_names() -> None:
         acls, is_open = random_acls(rng), number % 4 == 0
         question = AccessQuestion("User:anna", HOSTS[0], Operation.WRITE, TOPIC, "")
         expected = any(naive(acls, question._replace(name=each), is_open=is_open) for each in names)
-        assert AclRules(image_of(acls).acls, allow_if_no_acl=is_open).allows_some_name(question) == expected, acls
+        assert AclRules(image_of(acls).acls, 9, allow_if_no_acl=is_open).allows_some_name(question) == expected, acls
         outcomes.add(expected)
     assert outcomes == {False, True}
 
