@@ -75,7 +75,7 @@ async def stream_session(security: ListenerSecurity, caller: Caller, login: Logi
         authenticator.sessions.forget_session(stream)
     if stream.reason:
         authenticator.report_ended_session(caller, stream.reason)
-        raise LoginFailedError(f"{stream.reason}: open the stream again with valid credentials")
+        raise LoginFailedError(f"{stream.reason}: call again with valid credentials")
 
 
 class _CancellableStream:

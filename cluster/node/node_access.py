@@ -133,7 +133,7 @@ class NodeAccess:
 
     def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         if new.scram_credentials is not old.scram_credentials:
-            self._logins.sessions.retain_users(new.scram_credentials)
+            self._logins.sessions.users_changed(old.scram_credentials, new.scram_credentials)
 
     def _audit_change(self, caller: Caller, request: ControllerRequest, reply: Reply | None) -> None:
         for event in change_events(caller, request, reply):

@@ -38,6 +38,8 @@ class RequestedCredential(NamedTuple):
     iterations: int = 0
     salt: bytes = b""
     salted_password: bytes | None = None
+    ends_sessions: bool = False
+    """Kafka's API never does."""
 
     def __repr__(self) -> str:
         return f"RequestedCredential(user={self.user!r}, mechanism={self.mechanism})"
@@ -128,4 +130,6 @@ def _change(request: RequestedCredential) -> ScramChange:
     credential = ScramCredential.of_salted_password(
         mechanism, request.salted_password, request.salt, request.iterations
     )
+    if request.ends_sessions:
+        credential = credential.ending_sessions()
     return ScramChange(user=request.user, mechanism=mechanism, credential=credential)

@@ -8,7 +8,7 @@ import hmac
 from collections.abc import Mapping
 from enum import IntEnum
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from ottla.common.secret import HIDDEN
 
@@ -32,13 +32,22 @@ class ScramMechanism(IntEnum):
         return f"sha{self.name[-3:]}"
 
 
-class ScramCredential(Struct, frozen=True, kw_only=True):
+class ScramCredential(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The values with which a node verifies one user's password for one mechanism."""
 
     salt: bytes
     stored_key: bytes
     server_key: bytes
     iterations: int
+    sessions_id: bytes = b""
+    """A new id ends the user's sessions. A change without one keeps the id, and so the sessions.
+
+    It is stored because a node may see several changes at once. Nodes before 0.7.0 drop it.
+    """
+
+    def ending_sessions(self) -> ScramCredential:
+        """Return this credential with a new `sessions_id`, which is the same if its request is repeated."""
+        return structs.replace(self, sessions_id=hashlib.sha256(self.salt + self.stored_key).digest()[:16])
 
     @classmethod
     def of_salted_password(

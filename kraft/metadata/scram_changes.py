@@ -3,6 +3,8 @@
 import random
 from collections.abc import Sequence
 
+from msgspec import structs
+
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.errors import (
     DuplicateResourceError,
@@ -56,8 +58,11 @@ def alter_credentials(draft: Draft, request: AlterUserScramCredentials, secrets:
 def _change(draft: Draft, change: ScramChange) -> None:
     if change.credential is None:
         draft.emit(RemoveUserScramCredential(user=change.user, mechanism=change.mechanism))
-    else:
-        draft.emit(UserScramCredential(user=change.user, mechanism=change.mechanism, credential=change.credential))
+        return
+    credential, old = change.credential, draft.image.scram_credentials.get(change.user, {}).get(change.mechanism)
+    if old is not None and not credential.sessions_id:
+        credential = structs.replace(credential, sessions_id=old.sessions_id)
+    draft.emit(UserScramCredential(user=change.user, mechanism=change.mechanism, credential=credential))
 
 
 def _check_user(draft: Draft, user: str, changes: Sequence[ScramChange]) -> None:

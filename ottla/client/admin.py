@@ -575,6 +575,7 @@ class Admin:
         *,
         mechanisms: Sequence[str] = tuple(MECHANISMS),
         iterations: int = ITERATIONS_MIN,
+        keep_sessions: bool = False,
     ) -> None:
         """Create a user, or replace its password.
 
@@ -583,11 +584,12 @@ class Admin:
             password: The password. Only its salted hash is sent.
             mechanisms: The SCRAM mechanisms that get this password.
             iterations: The rounds of the hash, from 4096 to 16384.
+            keep_sessions: Do not end the user's open connections and streams.
 
         Raises:
             ValueError: An argument is invalid.
         """
-        await access.set_password(self._calls, user, password, mechanisms, iterations)
+        await access.set_password(self._calls, user, password, mechanisms, iterations, keep_sessions=keep_sessions)
 
     async def delete_user(self, user: str, *, mechanisms: Sequence[str] = ()) -> None:
         """Delete a user's credentials. Its ACLs stay.

@@ -73,7 +73,7 @@ class ComposeSecrets:
         if done.exists():
             return
         async with Admin(ClientConfig(self._files.admin_login(INTERNAL_BOOTSTRAP, "").sdk_settings())) as admin:
-            await admin.set_password(PROMETHEUS, _text(self._prometheus_password))
+            await admin.set_password(PROMETHEUS, _text(self._prometheus_password), keep_sessions=True)
             principal = f"User:{PROMETHEUS}"
             await admin.create_acls(allowing_acls(principal, ["describe"], ACL_RESOURCE_TYPE_CLUSTER, CLUSTER_NAME))
         done.touch()

@@ -2911,6 +2911,9 @@ class AlterUserScramCredentialsRequest(_message.Message):
 
     UPSERTIONS_FIELD_NUMBER: _builtins.int
     DELETIONS_FIELD_NUMBER: _builtins.int
+    KEEP_SESSIONS_FIELD_NUMBER: _builtins.int
+    keep_sessions: _builtins.bool
+    """An upsertion ends the user's open connections, streams and long polls, unless this is set."""
     @_builtins.property
     def upsertions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScramCredentialUpsertion]: ...
     @_builtins.property
@@ -2920,10 +2923,11 @@ class AlterUserScramCredentialsRequest(_message.Message):
         *,
         upsertions: _abc.Iterable[Global___ScramCredentialUpsertion] | None = ...,
         deletions: _abc.Iterable[Global___ScramCredentialDeletion] | None = ...,
+        keep_sessions: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["deletions", b"deletions", "upsertions", b"upsertions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deletions", b"deletions", "keep_sessions", b"keep_sessions", "upsertions", b"upsertions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

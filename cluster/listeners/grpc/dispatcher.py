@@ -9,7 +9,7 @@ at any step when its client leaves or its deadline passes.
 """
 
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, nullcontext
 from typing import Any, Protocol
 
 from google.protobuf.message import Message
@@ -61,7 +61,7 @@ class Dispatcher:
         client = request = None
         try:
             # 1. Login. It comes first, so that the node never reads the request of a stranger.
-            caller, _ = await logins.log_in_call(method.name, context)
+            caller, login = await logins.log_in_call(method.name, context)
             client = self._metrics.count_call(caller, context)
 
             # 2. Admission. On the burst server, this read waits for the call's turn in `method.queue`. If the node is
@@ -74,12 +74,16 @@ class Dispatcher:
             del data
 
             # 4. Limits, 5. quota, 6. authorization and 7. handler follow below. The queue counts neither a long poll
-            # nor a response that its client does not read, so these count like streams.
+            # nor a response that its client does not read, so these count like streams. A long poll also ends
+            # with its user's password, as a stream does.
             self.streams.check_unread_responses(caller.principal)
             call = Call(caller, context)
             slot = self.streams.open_slot(caller.principal) if method.queue is Queue.LONG_POLL else None
             try:
-                response = await self.answer_request(method, caller, request, lambda allowed: handler(allowed, call))
+                async with logins.session(caller, login) if slot is not None and login.user else nullcontext():
+                    response = await self.answer_request(
+                        method, caller, request, lambda allowed: handler(allowed, call)
+                    )
             finally:
                 if slot is not None:
                     slot.close()

@@ -7,6 +7,7 @@ permitted pages; the router answers their OPTIONS requests, and all others are r
 
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -14,6 +15,7 @@ import grpc
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
+from ottla.cluster.grpc_server.admission import Queue
 from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.limits.item_limits import Body
 from ottla.cluster.limits.quota_buckets import ClientQuotas
@@ -151,7 +153,8 @@ class ConnectCalls:
         if left_s is not None and left_s <= 0:
             raise DeadlineExceededError("the call's timeout expired before it began")
         try:
-            async with asyncio.timeout_at(until_s) as limit:
+            session = sender.session() if method.queue is Queue.LONG_POLL else nullcontext()
+            async with asyncio.timeout_at(until_s) as limit, session:
                 work = dispatcher.answer_request(
                     method, sender.caller, message, lambda allowed: call.handler(sender.caller, allowed, left_s)
                 )

@@ -1,9 +1,10 @@
 """Requires a login for the pages and calls of an HTTP listener, before their body is read."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
-from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call
+from ottla.cluster.listeners.call_logins import PresentedCredentials, login_of_call, stream_session
 from ottla.cluster.listeners.http.connect_errors import refused
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.listeners.listener_security import ListenerSecurity
@@ -34,6 +35,8 @@ class HttpLogins:
         except LoginFailedError as error:
             return login_refusal(security, error)
         sender.caller = sender.caller._replace(principal=login.principal)
+        if login.user:
+            sender.session = partial(stream_session, security, sender.caller, login)
         return None
 
 

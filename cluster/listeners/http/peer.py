@@ -1,8 +1,8 @@
 """The sender of an HTTP request: receives its body, and detects when it disconnects."""
 
 import asyncio
-from collections.abc import Coroutine
-from contextlib import suppress
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Any
 
 import h11
@@ -41,6 +41,8 @@ class HttpPeer:
         self.response = response
         self.caller = caller
         """A login sets the principal before the body is read, because the body counts for it until `forget`."""
+        self.session: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
+        """Cancels a block when the user of the request loses its password. A login sets it."""
         self._http = http
         self._reader = reader
         self._writer = writer

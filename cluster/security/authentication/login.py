@@ -14,7 +14,7 @@ class Login(NamedTuple):
 
     principal: str
     user: str = ""
-    """The stored user whose deletion ends the session; empty for tokens and certificates."""
+    """The stored user whose deletion or new password ends the session; empty for tokens and certificates."""
     expires_ms: int | None = None
     """The end of the credential in milliseconds since the epoch; None if it has no end."""
 

@@ -52,12 +52,14 @@ def _matches(mechanism: ScramMechanism, credential: ScramCredential, password: b
 
 
 def password_changes(user: str, password: str) -> tuple[ScramChange, ...]:
-    """Return the changes that set a user's password for both mechanisms. This takes milliseconds."""
+    """Return the changes that set a user's password for both mechanisms and end its sessions, in milliseconds."""
     return tuple(
         ScramChange(
             user=user,
             mechanism=mechanism,
-            credential=ScramCredential.of_password(mechanism, password, secrets.token_bytes(SALT_BYTES)),
+            credential=ScramCredential.of_password(
+                mechanism, password, secrets.token_bytes(SALT_BYTES)
+            ).ending_sessions(),
         )
         for mechanism in ScramMechanism
     )

@@ -1,11 +1,11 @@
-"""Ends connections and streams when their credential expires or their user is deleted."""
+"""Ends connections and streams when their credential expires, or their user is deleted or gets a new password."""
 
 import asyncio
-from collections.abc import Container
 from typing import Protocol
 
 from ottla.cluster.security.authentication.login import Login
 from ottla.common.clock import Clock
+from ottla.kraft.metadata.scram import ScramCredentials
 
 EXPIRED = "the session has expired"
 
@@ -56,13 +56,23 @@ class OpenSessions:
             if not self._by_user[user]:
                 del self._by_user[user]
 
-    def retain_users(self, users: Container[str]) -> None:
-        """End the sessions of all other stored users."""
-        for user in [name for name in self._by_user if name not in users]:
-            for holder in tuple(self._by_user[user]):
-                self.forget_session(holder)
-                holder.end_session("the user was deleted")
+    def users_changed(self, old: ScramCredentials, new: ScramCredentials) -> None:
+        """End the sessions of the stored users that were deleted, or whose credentials have a new `sessions_id`."""
+        for user in tuple(self._by_user):
+            if user not in new:
+                self._end_sessions(user, "the user was deleted")
+            elif new[user] is not old.get(user) and _sessions_ids(new, user) - _sessions_ids(old, user):
+                self._end_sessions(user, "the user's password was changed")
+
+    def _end_sessions(self, user: str, reason: str) -> None:
+        for holder in tuple(self._by_user[user]):
+            self.forget_session(holder)
+            holder.end_session(reason)
 
     def _expire(self, holder: SessionHolder) -> None:
         self.forget_session(holder)
         holder.expire_session()
+
+
+def _sessions_ids(users: ScramCredentials, user: str) -> set[bytes]:
+    return {credential.sessions_id for credential in users.get(user, {}).values() if credential.sessions_id}

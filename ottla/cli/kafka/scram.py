@@ -41,7 +41,9 @@ async def alter(admin: Admin, selection: Entities, added: Mapping[str, str], del
             exits.fail(f"Invalid credential property: use {mechanism}=[iterations=N,password=PASSWORD]")
         iterations = int(match[1] or ITERATIONS_MIN)
         try:
-            await admin.set_password(selection.name, match[2], mechanisms=[mechanism], iterations=iterations)
+            await admin.set_password(
+                selection.name, match[2], mechanisms=[mechanism], iterations=iterations, keep_sessions=True
+            )
         except ValueError as error:
             exits.fail(str(error))
     if deleted:

@@ -12,13 +12,16 @@ import typer
 
 from ottla.certificates.secret_files import keep_out_of_git, write_private
 from ottla.cli import exits, params, reports, runner
+from ottla.cli.terminal import echo
 from ottla.client.admin import Admin
 from ottla.client.cluster_view import addresses_and_config
 from ottla.client.errors import suppress_codes
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
 from ottla.client.security.user_login import toml_text
+from ottla.common.formats import LEVEL_9
 from ottla.common.secret import Secret
 from ottla.common.text_files import PASSWORD_BYTES_MAX, TextFileError, decode_text, read_text
+from ottla.common.wording import named_nodes
 from ottla.errors import ErrorCode
 
 app = typer.Typer(no_args_is_help=True, help="Create, list and delete users, and change their passwords.")
@@ -96,20 +99,32 @@ def rotate(
     password_file: PasswordFile = None,
     generate: Generate = False,
     save_config: SaveConfig = None,
+    keep_sessions: Annotated[
+        bool, typer.Option("--keep-sessions", help="Let open connections and streams go on, for a planned change.")
+    ] = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
-    """Change a user's password, with the same options as `create`. It applies to new logins immediately."""
+    """Change a user's password, with the same options as `create`, and end its open connections and streams."""
     password = read_password(password_file, generate=generate)
     config = _client_config(name, password, bootstrap, save_config)
 
     async def work(admin: Admin) -> None:
         (user,) = await admin.users([name])
+        brokers = (await admin.describe_cluster()).brokers
+        older = [broker.node_id for broker in brokers if broker.max_metadata_level < LEVEL_9]
+        if older and not keep_sessions:
+            echo(
+                f"warning: {named_nodes(older, 'runs', 'run')} a release before 0.7.0, so sessions may go on. To end "
+                "them, delete the user and create it again",
+                err=True,
+            )
         await admin.set_password(
             name,
             password,
             mechanisms=[mechanism_name(credential.mechanism) for credential in user.credentials],
             iterations=max(credential.iterations for credential in user.credentials),
+            keep_sessions=keep_sessions,
         )
 
     runner.ask_admin(bootstrap, work)

@@ -41,9 +41,11 @@ async def users(calls: AdminCalls, names: Sequence[str]) -> list[pb.ScramUser]:
     return list(reply.users)
 
 
-async def set_password(calls: AdminCalls, user: str, password: str, mechanisms: Sequence[str], iterations: int) -> None:
+async def set_password(
+    calls: AdminCalls, user: str, password: str, mechanisms: Sequence[str], iterations: int, *, keep_sessions: bool
+) -> None:
     credentials = [salted_credential(user, password, mechanism, iterations) for mechanism in mechanisms]
-    await _alter_user(calls, pb.AlterUserScramCredentialsRequest(upsertions=credentials))
+    await _alter_user(calls, pb.AlterUserScramCredentialsRequest(upsertions=credentials, keep_sessions=keep_sessions))
 
 
 async def delete_user(calls: AdminCalls, user: str, mechanisms: Sequence[str]) -> None:

@@ -23,7 +23,7 @@ from kafka.net.sasl.oauth import AbstractTokenProvider
 import ottla
 import ottla.sync
 from ottla.client.kafka.login import logged_in
-from ottla.client.security.acl_roles import producer_acls
+from ottla.client.security.acl_roles import handler_acls, producer_acls
 from ottla.client.security.client_config import COMMAND_CONFIG
 from ottla.cluster.listeners.grpc.table import SERVICES
 from ottla.test_cluster.outside.cluster import ExternalCluster
@@ -40,7 +40,7 @@ MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
 PASSWORD = f"{CANARY}-of-bob, with ü"
 ADMIN = basic("admin", ADMIN_PASSWORD)
 PUBLISH, HELLO = "/ottla.v1.MessagingService/Publish", b'{"topic":"orders","records":[{"valueText":"hello"}]}'
-CONSUME = "/ottla.v1.MessagingService/Consume"
+CONSUME, PULL = "/ottla.v1.MessagingService/Consume", "/ottla.v1.MessagingService/Pull"
 UNAUTHENTICATED = grpc.StatusCode.UNAUTHENTICATED
 
 
@@ -212,6 +212,40 @@ def test_streams_end_with_their_token_or_their_user(node: LoginNode) -> None:
             assert not stays.done()
 
     asyncio.run(asyncio.wait_for(run(), LIMIT_S))
+
+
+async def test_a_new_password_ends_streams_and_long_polls_unless_they_are_kept(node: LoginNode) -> None:
+    async def rotate(*options: str) -> None:
+        assert (await asyncio.to_thread(node.command, "users", "rotate", "robbed", "--generate", *options))[0] == 0
+
+    async def until_pulled(group: str) -> None:
+        async with asyncio.timeout(LIMIT_S):
+            while group not in (await asyncio.to_thread(node.command, "groups", "list"))[1]:
+                pass
+
+    async with ottla.Admin(node.client()) as admin, grpc.aio.insecure_channel(node.node.grpc) as channel:
+        await admin.create_topic("quiet", partitions=1)
+        await admin.set_password("robbed", CANARY)
+        await admin.create_acls(
+            [acl for group in ("by-grpc", "by-http") for acl in handler_acls("User:robbed", group, ["quiet"])]
+        )
+        header = basic("robbed", CANARY)
+        metadata = [("authorization", header)]
+        stream: Any = channel.stream_stream("/ottla.v1.LogService/StreamProduce")(metadata=metadata)
+        request = messaging_pb2.PullRequest(group="by-grpc", topics=["quiet"], max_wait_ms=50_000)
+        poll: Any = channel.unary_unary(PULL)(request.SerializeToString(), metadata=metadata)
+        body = b'{"group":"by-http","topics":["quiet"],"maxWaitMs":50000}'
+        http_poll = asyncio.ensure_future(asyncio.to_thread(node.http, PULL, header, body))
+        await until_pulled("by-grpc")
+        await until_pulled("by-http")
+        await rotate("--keep-sessions")
+        await stream.write(log_pb2.StreamProduceRequest().SerializeToString())
+        assert await stream.read() is not grpc.aio.EOF
+        await rotate()
+        for call in (stream, poll):
+            assert await call.code() is UNAUTHENTICATED
+            assert "password was changed" in await call.details()
+        assert (await http_poll)[0] == 401
 
 
 def test_the_sdk_continues_with_a_renewed_token(node: LoginNode) -> None:

@@ -68,8 +68,8 @@ class LoginsLab:
         self.authenticator = Authenticator(settings, self.node, tokens)
 
     def set_users(self, **passwords: str) -> None:
-        self.metadata.image = image_of(**passwords)
-        self.node.sessions.retain_users(passwords)
+        old, self.metadata.image = self.metadata.image, image_of(**passwords)
+        self.node.sessions.users_changed(old.scram_credentials, self.metadata.image.scram_credentials)
 
     async def audited(self) -> list[dict[str, Any]]:
         await self.node.audit.flush_events()

@@ -88,7 +88,7 @@ async def test_a_session_ends_with_its_credential_its_limit_or_its_user() -> Non
     await asyncio.sleep(4.9)
     sessions.open_session(renewed, token._replace(expires_ms=wall_ms() + 5000))
     sessions.forget_session(closed)
-    sessions.retain_users({"bob"})
+    sessions.users_changed({"anna": {}, "bob": {}}, {"bob": {}})
     assert [each.expire_session.call_count for each in holders] == [0, 1, 0, 0, 0, 0]
     await asyncio.sleep(0.2)
     assert [each.expire_session.call_count for each in holders] == [1, 1, 0, 0, 0, 0]

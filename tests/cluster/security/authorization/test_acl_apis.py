@@ -107,7 +107,7 @@ async def test_credentials_are_changed_user_by_user_and_never_those_of_a_super_u
             await admin.set_password("anna", "pencil")
         for mechanism in ScramMechanism:
             stored = node.broker.image.scram_credentials["anna"][mechanism]
-            assert stored == ScramCredential.of_password(mechanism, "pencil", stored.salt)
+            assert stored == ScramCredential.of_password(mechanism, "pencil", stored.salt).ending_sessions()
 
 
 async def set_quota(node: SecuredNode, key: str, rate: float, user: str = "ANONYMOUS") -> None:

@@ -68,7 +68,12 @@ class GrpcAccess:
         credentials += await map_in_pieces(
             request.upsertions,
             lambda upsertion: RequestedCredential(
-                upsertion.user, upsertion.mechanism, upsertion.iterations, upsertion.salt, upsertion.salted_password
+                upsertion.user,
+                upsertion.mechanism,
+                upsertion.iterations,
+                upsertion.salt,
+                upsertion.salted_password,
+                ends_sessions=not request.keep_sessions,
             ),
         )
         outcomes = await self._users.alter_users(call.caller, credentials, call.time_remaining())
