@@ -36,6 +36,7 @@ from ottla.kraft.metadata.draft import ControllerResult
 from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage
 from ottla.kraft.metadata.records import NIL_ID, Record
+from ottla.kraft.metadata.replication_defaults import has_grown
 from ottla.kraft.metadata.replies import HeartbeatReply, LeadersRebalanced, Reply
 from ottla.kraft.metadata.requests import (
     AlterConfigs,
@@ -43,6 +44,7 @@ from ottla.kraft.metadata.requests import (
     AlterPartitionReassignments,
     Bootstrap,
     BrokerHeartbeat,
+    ChooseReplication,
     ComparedLogs,
     CreatePartitions,
     CreateTopics,
@@ -261,6 +263,8 @@ class QuorumController:
                 await self._driver.read()
                 compared = await self.compare_logs(request.partitions)
                 request = msgspec.structs.replace(request, compared=compared)
+            elif isinstance(request, CreateTopics):
+                await self._follow_growth()
             elif isinstance(request, ReadIndex) and request.is_linearizable:
                 await self._driver.read()
             elif isinstance(request, BrokerHeartbeat) and self._may_be_replaced():
@@ -360,6 +364,7 @@ class QuorumController:
                 continue
             await self._settling_applied()
             await self._replace_degraded_leaders()
+            await self._follow_growth()
             interval_s = self._controller.rebalance_interval_s(self._metadata.image)
             if loop.time() >= rebalanced_s + interval_s:
                 settled = self._presence.settled(self._now_ms(), int(interval_s * 1000))
@@ -422,6 +427,10 @@ class QuorumController:
             if isinstance(answer.reply, LeadersRebalanced) and answer.reply.moved:
                 log.warning("leaderships move off degraded brokers", moved=answer.reply.moved)
                 self._wake.set()
+
+    async def _follow_growth(self) -> None:
+        while has_grown(self._active_image(), self._voters()):
+            await self._handle(ChooseReplication())
 
     async def _prepare_registration(self, request: RegisterBrokerRequest) -> None:
         self.registering.append(request.node_id)

@@ -241,7 +241,7 @@ class Broker:
                 self.image.brokers.values(), self.joiner.ask_members, config.broker_session_timeout_ms / 1000
             ),
         )
-        self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)
+        self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level, voters=len(self.voters))
         self.controller.findings = environment.findings
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
 

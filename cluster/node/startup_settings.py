@@ -5,9 +5,9 @@ import msgspec
 from ottla.cluster.settings.data_directory import NodeFiles
 from ottla.cluster.settings.endpoints import PEER, Endpoint, open_to_network, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.settings.security_protocols import insecure_listeners
 from ottla.common.node_log import get_logger
+from ottla.kraft.metadata.replication_defaults import replication_defaults
 
 log = get_logger("node")
 

@@ -2,6 +2,7 @@
 
 import base64
 
+from ottla.common.formats import LEVEL_9
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.cluster_defaults import DEFAULTS_KEY, OTTLA
 from ottla.kraft.metadata.config_definitions import CLUSTER_ONLY_KEYS
@@ -18,7 +19,9 @@ from ottla.kraft.metadata.records import (
     Config,
     FeatureLevel,
     ProducerIds,
+    ReplicationChosen,
 )
+from ottla.kraft.metadata.replication_defaults import REPLICAS
 from ottla.kraft.metadata.replies import Done, MetadataLevelUpdated, ProducerIdBlock
 from ottla.kraft.metadata.requests import AllocateProducerIds, Bootstrap, ReadIndex, UpdateMetadataLevel
 from ottla.migrations.raise_records import records_for_raise
@@ -37,6 +40,8 @@ def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
     random_id = base64.urlsafe_b64encode(draft.rng.randbytes(16)).decode().rstrip("=")
     draft.emit(ClusterId(cluster_id=request.cluster_id or random_id))
     _write_cluster_defaults(draft)
+    if request.voters >= REPLICAS and request.metadata_level >= LEVEL_9:
+        draft.emit(ReplicationChosen())
     return draft.result(Done())
 
 

@@ -179,7 +179,7 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
             description="A write with acks=all is accepted and acknowledged only while at least this many replicas "
             "are in sync, the leader included. If a partition has fewer replicas, their number is in force instead. "
             "With 2 of 3 replicas, an acknowledged record survives the "
-            "loss of any one node. A cluster that is formed with three or more voters starts with 2, unless "
+            "loss of any one node. With its third voter, a cluster sets 2 for new topics, unless "
             "default.replication.factor is below 3.",
         ),
     ] = 1
@@ -295,8 +295,8 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=1,
             le=32767,
-            description="The replication factor of topics that are created without one. A cluster that is "
-            "formed with three or more voters starts with 3. If voters share hosts, a topic gets at most one replica "
+            description="The replication factor of topics that are created without one. With its third "
+            "voter, a cluster sets 3. If voters share hosts, a topic gets at most one replica "
             "per host.",
         ),
     ] = 1

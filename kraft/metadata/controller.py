@@ -30,6 +30,7 @@ from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.replication_defaults import choose_replication
 from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
 
 _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
@@ -112,6 +113,8 @@ class Controller:
             return brokers.unregister(draft, request, voters)
         if isinstance(request, q.CreateTopics):
             return topics.create_topics(draft, request, voters)
+        if isinstance(request, q.ChooseReplication):
+            return choose_replication(draft, voters)
         if isinstance(request, q.AlterUserScramCredentials):
             return scram_changes.alter_credentials(draft, request, self._secrets)
         if isinstance(request, q.RestoreMetadata):

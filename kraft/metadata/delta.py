@@ -69,6 +69,7 @@ class MetadataDelta:
         self._last_restore_point = base.last_restore_point
         self._restore = base.restore
         self.decoy_key = base.decoy_key
+        self._is_replication_chosen = base.is_replication_chosen
         self.last_producer_ids = base.last_producer_ids
         self.unclean_elections = base.unclean_elections
         self.term_starts = base.term_starts
@@ -185,6 +186,7 @@ class MetadataDelta:
             acls=_with_changes(self.base.acls, self.changed_acls),
             scram_credentials=_with_changes(self.base.scram_credentials, self.changed_users),
             decoy_key=self.decoy_key,
+            is_replication_chosen=self._is_replication_chosen,
             last_producer_ids=self.last_producer_ids,
             unclean_elections=self.unclean_elections,
             remote_logs=_with_changes(self.base.remote_logs, self._remote_logs),
@@ -347,6 +349,9 @@ class MetadataDelta:
         assert not self.decoy_key, record
         self.decoy_key = SecretBytes(record.key)
 
+    def _replication_chosen(self, _record: r.ReplicationChosen) -> None:
+        self._is_replication_chosen = True
+
     def _remote_log(self, record: r.RemoteLogRecord) -> None:
         assert self.partition(record.topic_id, record.partition) is not None, record
         _own_copy(self.base.remote_logs, self._remote_logs, record.topic_id)[record.partition] = record.log
@@ -381,6 +386,7 @@ class MetadataDelta:
         r.RemoteLogRecord: _remote_log,
         r.LastRestorePoint: _restore_point,
         r.RestoreState: _restore_state,
+        r.ReplicationChosen: _replication_chosen,
     }
 
 

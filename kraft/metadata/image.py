@@ -35,6 +35,7 @@ from ottla.kraft.metadata.records import (
     Record,
     RegisterBroker,
     RemoteLogRecord,
+    ReplicationChosen,
     ResourceType,
     RestoreState,
     RetryLogClosure,
@@ -156,6 +157,7 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
     scram_credentials: ScramCredentials = {}
     decoy_key: bytes = b""
     """Empty if the cluster has never had a SCRAM credential."""
+    is_replication_chosen: bool = False
     last_producer_ids: ProducerIds | None = None
     unclean_elections: int = 0
     remote_logs: Mapping[UUID, Mapping[int, RemoteLog]] = {}
@@ -260,6 +262,8 @@ def snapshot_records(image: MetadataImage) -> list[Record]:
     records: list[Record] = []
     if image.metadata_level:
         records.append(FeatureLevel(metadata_level=image.metadata_level))
+    if image.is_replication_chosen:
+        records.append(ReplicationChosen())
     if image.cluster_id:
         records.append(ClusterId(cluster_id=image.cluster_id, term_starts=image.term_starts))
     records.extend(_broker_records(image))

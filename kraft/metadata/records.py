@@ -294,6 +294,10 @@ class DecoyKey(_Record, frozen=True, tag="decoy_key"):
         return f"DecoyKey(key={HIDDEN})"
 
 
+class ReplicationChosen(_Record, frozen=True, tag="replication_chosen"):
+    """The cluster has had three voters, and has got the replication defaults for them. It needs level 9."""
+
+
 class RemoteLogRecord(_Record, frozen=True, tag="remote_log"):
     """The records of a partition in object stores have changed."""
 
@@ -371,6 +375,7 @@ Record = (
     | RemoteLogRecord
     | LastRestorePoint
     | RestoreState
+    | ReplicationChosen
 )
 
 _encoder = msgspec.msgpack.Encoder()

@@ -419,6 +419,12 @@ class Bootstrap(_Request, frozen=True, tag="bootstrap"):
     cluster_id: str = ""
     """If it is empty, the controller draws a random id."""
     metadata_level: int = LATEST_METADATA_LEVEL
+    voters: int = 1
+    """How many voters the settings list."""
+
+
+class ChooseReplication(_Request, frozen=True, tag="choose_replication"):
+    """Gives a cluster that has grown to three voters the replication defaults for them. Reply: Done."""
 
 
 class RemoteLogChange(Struct, frozen=True, array_like=True, tag="change"):
@@ -528,6 +534,7 @@ InternalRequest = (
     | SettleBroker
     | RebalanceLeaders
     | MoveLeadersOff
+    | ChooseReplication
     | RecoverPartitions
     | Bootstrap
     | CommitRestorePoint

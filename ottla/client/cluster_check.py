@@ -105,6 +105,7 @@ class _CheckAttempt:
                     problems += [loss.description for loss in backup.losses[:DAMAGE_MAX]] or backup.problems
                 warnings += _store_only(backup)
             warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
+            warnings += _single_replicas(cluster.brokers, topics)
             limits = sorted({reason for response in responses for reason in response.reached_share_limits})
             warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
             warnings += sorted({warning for response in responses for warning in response.share_warnings})
@@ -138,6 +139,21 @@ def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
             f"`{command_line('ottla stray-logs restore {} --append', topics[0])}` publishes them again"
         )
     return warnings
+
+
+def _single_replicas(brokers: Sequence[pb.Broker], topics: Sequence[pb.Topic]) -> list[str]:
+    """Warn of the topics with one replica, if there are enough hosts for three."""
+    partitions = placed_partitions(topics)
+    single = sorted({each.topic for each in partitions if len(each.replicas) == 1}, key=_internal_last)
+    if not single or hosts_of(brokers).count(broker.node_id for broker in brokers if not broker.fenced) < 3:
+        return []
+    reassign = "`ottla topics reassign --replication-factor 3 --wait`, and then for each topic"
+    # Without a topic, that command would also change those with another number of replicas.
+    if any(len(each.replicas) not in (1, 3) for each in partitions):
+        one = command_line("ottla topics reassign {} --replication-factor {} --wait", single[0], "3")
+        reassign = f"for each topic `{one}`, and then"
+    minimum = command_line("ottla topics alter {} --config {}", single[0], "min.insync.replicas=2")
+    return [f"one lost disk would lose records of {_name_list(single)}, with one replica: run {reassign} `{minimum}`"]
 
 
 def _store_only(backup: pb.DescribeBackupResponse) -> list[str]:

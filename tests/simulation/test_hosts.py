@@ -127,7 +127,8 @@ async def test_a_check_warns_of_replicas_on_one_host_and_a_rebalance_separates_t
         assert "`ottla cluster rebalance` separates them" in finding.warnings[0]
 
         assert await execute_rebalance(admin, (await plan_rebalance(admin)).moves, 100_000) == []
-        assert (await check_cluster(cluster.bootstrap)).warnings == []
+        (warning,) = (await check_cluster(cluster.bootstrap)).warnings
+        assert "records of __ottla_check, with one replica" in warning
         assert (await plan_rebalance(admin)).moves == {}
         image = cluster.brokers()[0].image
         assert all(partition.leader == partition.preferred_leader for _, _, partition in image.partitions())

@@ -97,6 +97,8 @@ def _describe_public(record: r.Record) -> str:
             return f"node {record.broker} has the ids below {record.next_id}"
         case r.FeatureLevel():
             return f"metadata level {record.metadata_level}"
+        case r.ReplicationChosen():
+            return "the cluster has three voters"
         case r.ClusterId():
             return record.cluster_id
     return ""

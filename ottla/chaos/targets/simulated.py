@@ -22,7 +22,6 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.messages import OBJECT_STORAGE
 from ottla.cluster.replication.housekeeping import CHECKPOINT_ROUND_S
 from ottla.cluster.settings.node_config import NodeConfig, load
-from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.shares.messages import LOAD_SHARE_PARTITION, SHARE_STATE
 from ottla.cluster.transactions.markers import WRITE_MARKERS
 from ottla.cluster.transactions.service import VERIFY
@@ -33,6 +32,7 @@ from ottla.errors import OttlaError, first_error
 from ottla.kraft.metadata.config_definitions import TOPIC_KEYS
 from ottla.kraft.metadata.effective_config import config_layers
 from ottla.kraft.metadata.image import TopicImage
+from ottla.kraft.metadata.replication_defaults import replication_defaults
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
 from ottla.kraft.store import RaftStore

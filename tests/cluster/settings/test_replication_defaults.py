@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.cluster.settings.node_config import load
-from ottla.cluster.settings.replication_defaults import replication_defaults
+from ottla.kraft.metadata.replication_defaults import replication_defaults
 
 FACTOR, MINIMUM = "default.replication.factor", "min.insync.replicas"
 

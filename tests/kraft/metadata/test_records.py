@@ -40,6 +40,7 @@ KINDS: list[Any] = [
     r.RemoteLogRecord,
     r.LastRestorePoint,
     r.RestoreState,
+    r.ReplicationChosen,
 ]
 ids = st.integers(0, 2**31 - 1)
 sets = st.lists(ids, unique=True, max_size=4).map(tuple)
@@ -121,6 +122,7 @@ def test_the_names_of_record_types_never_change() -> None:
         "remote_log": "RemoteLogRecord",
         "restore_point": "LastRestorePoint",
         "restore": "RestoreState",
+        "replication_chosen": "ReplicationChosen",
     }
 
 

@@ -45,6 +45,7 @@ COMMANDS = {
     "ottla quorum recover": "ottla quorum recover",
     "ottla quorum remove {}": "ottla quorum remove 3",
     "ottla cluster raise-level {}": "ottla cluster raise-level 9",
+    "ottla cluster raise-level 8": "ottla cluster raise-level 8",
     "ottla cluster rebalance": ("ottla cluster rebalance"),
     "ottla server --nodes": "ottla server --nodes auto",
     "ottla certs create --nodes-per-host": ("ottla certs create --nodes 3 --nodes-per-host 8"),
@@ -99,6 +100,7 @@ COMMANDS = {
     "ottla topics reassign --move-off {}": ("ottla topics reassign --move-off 4"),
     "ottla topics reassign --replication-factor {} --wait": ("ottla topics reassign --replication-factor 3 --wait"),
     "ottla topics reassign --move-off {} --wait": ("ottla topics reassign --move-off 102 --move-off 103 --wait"),
+    "ottla topics reassign --replication-factor 3 --wait": "ottla topics reassign --replication-factor 3 --wait",
     "ottla topics reassign {} --replication-factor {} --wait": (
         "ottla topics reassign orders --replication-factor 2 --wait"
     ),
