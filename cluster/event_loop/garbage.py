@@ -90,6 +90,11 @@ def keep_pauses_short() -> None:
     gc.callbacks.append(CollectionPauses(gc.freeze, time.perf_counter))
 
 
+def _collections() -> int:
+    """Count the collections so far. `gc.get_count` does not show those of Python 3.14.0 to 3.14.4."""
+    return sum(int(generation["collections"]) for generation in gc.get_stats())
+
+
 async def collect_often(memory_limit: int | None) -> None:
     """Collect garbage at short intervals until cancelled. `memory_limit` is the node's, in bytes."""
     loop, process, quiet = asyncio.get_running_loop(), psutil.Process(), False
@@ -103,8 +108,9 @@ async def collect_often(memory_limit: int | None) -> None:
             return last.resident_bytes
 
     while True:
+        collections = _collections()
         await asyncio.sleep(IDLE_INTERVAL_S if quiet else INTERVAL_S)
-        quiet = not any(gc.get_count()[1:])
+        quiet = _collections() == collections
         if last.must_repeat(loop.time(), resident_bytes(), memory_limit, sys.getallocatedblocks()):
             began_s = time.perf_counter()
             gc.unfreeze()

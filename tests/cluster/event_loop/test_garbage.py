@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import itertools
 from contextlib import suppress
 from unittest.mock import Mock
 
@@ -97,16 +98,22 @@ async def test_growth_counts_from_the_last_collection_of_all_objects(monkeypatch
     assert unfrozen_at == [132, 162]
 
 
-def test_an_idle_node_collects_once_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("is_busy", "expected"), [(False, 10), (True, 40)])
+def test_only_an_idle_node_collects_once_a_second(
+    monkeypatch: pytest.MonkeyPatch, is_busy: bool, expected: int
+) -> None:
     collections: list[float] = []
+    by_python = itertools.count(step=is_busy)
 
     async def run() -> None:
+        # With the incremental collector, the older generations count nothing.
         monkeypatch.setattr("gc.get_count", lambda: (5, 0, 0))
+        monkeypatch.setattr("gc.get_stats", lambda: [{"collections": next(by_python)}])
         monkeypatch.setattr("gc.collect", lambda: collections.append(asyncio.get_running_loop().time()))
         with suppress(TimeoutError):
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(10.1):
                 await collect_often(None)
         monkeypatch.undo()
 
     simulate(run())
-    assert len(collections) == 10
+    assert len(collections) == expected
