@@ -1,6 +1,6 @@
 """The settings of Apache Kafka that Ottla does not have: each one is ignored or refused.
 
-The lists cover the broker settings of Kafka 2.8 to 4.3, and the topic settings of 4.4.
+The lists cover the broker settings of Kafka 2.8 to 4.4, and the topic settings of 4.4.
 A `*` in a key stands for any text. A key that holds a secret is always refused, so that it never reaches a log.
 """
 
@@ -98,6 +98,7 @@ class RefusedKeys(NamedTuple):
         return value.replace(" ", "").lower() in ("", *map(str.lower, self.harmless))
 
 
+_NO_UPLOAD_DELAY = "uploads have no such delay: remove this key, and see `backup.interval.ms`"
 REFUSED = (
     RefusedKeys("zookeeper.*", "Ottla has no ZooKeeper: set `node.id` and `controller.quorum.voters`"),
     RefusedKeys("controller.quorum.bootstrap.servers", "list the voters in `controller.quorum.voters`"),
@@ -173,9 +174,20 @@ REFUSED = (
         ("org.apache.kafka.server.share.persister.DefaultStatePersister",),
     ),
     RefusedKeys("errors.deadletterqueue.*", NO_DEAD_LETTERS, ("false", "dlq.")),
+    RefusedKeys(
+        "max.decompressed.message.bytes",
+        "the size of a decompressed record has no setting: remove this key, and set `message.max.bytes`",
+        ("2147483639",),
+    ),
+    RefusedKeys("log.remote.copy.lag.bytes", _NO_UPLOAD_DELAY, ("-1",)),
+    RefusedKeys("log.remote.copy.lag.ms", _NO_UPLOAD_DELAY, ("0",)),
+    RefusedKeys(
+        "sasl.oauthbearer.allow.unverified.audience sasl.oauthbearer.allow.unverified.issuer",
+        "both claims are always checked: set `sasl.oauthbearer.expected.audience` and `.issuer`",
+        ("false",),
+    ),
 )
 
-_NO_UPLOAD_DELAY = "uploads cannot be delayed for one topic: remove this key, and see `backup.interval.ms`"
 REFUSED_FOR_TOPICS = (
     RefusedKeys("errors.deadletterqueue.group.enable", NO_DEAD_LETTERS, ("false",)),
     RefusedKeys(
