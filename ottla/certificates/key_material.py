@@ -9,7 +9,9 @@ import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -29,13 +31,32 @@ _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DO
 _CONVERT = "convert a JKS or PKCS12 store with `openssl pkcs12`"
 
 
+class Validity(NamedTuple):
+    """When a certificate is valid, in seconds since the epoch."""
+
+    begin_s: float
+    end_s: float
+
+    def check(self, origin: str, now_s: float) -> None:
+        """Raise CertificateError unless it is valid now."""
+        begin, end = (f"{datetime.fromtimestamp(0, UTC) + timedelta(seconds=each):%Y-%m-%d %H:%M} UTC" for each in self)
+        if now_s > self.end_s:
+            raise CertificateError(f"the certificate in {origin} expired on {end}: renew it")
+        if now_s < self.begin_s:
+            raise CertificateError(
+                f"the certificate in {origin} is not valid before {begin}: check this machine's clock"
+            )
+
+
 class KeyMaterial:
     """A checked key with its certificate chain, and the trusted CAs. Each of the two parts may be absent."""
 
     def __init__(self, texts: PemTexts, now_s: float) -> None:
         """`now_s` is in seconds since the epoch. Raises CertificateError, which names the setting and its file."""
         self.chain: list[x509.Certificate] = []
-        self.trusted: list[x509.Certificate] = []
+        self.trusted_pem: bytes | None = None
+        self.trusted: list[Validity] = []
+        """Those of the trusted certificates that are CAs."""
         self.key_pem: bytes | None = None
         """The key without encryption."""
         if texts.key is not None and texts.chain is not None:
@@ -45,19 +66,24 @@ class KeyMaterial:
                 raise CertificateError(
                     f"the key in {texts.key.origin} does not belong to the first certificate in {texts.chain.origin}"
                 )
-            _check_valid(self.chain[0], texts.chain.origin, now_s)
+            Validity(self.chain[0].not_valid_before_utc.timestamp(), expiry_s(self.chain[0])).check(
+                texts.chain.origin, now_s
+            )
             self.key_pem = pem_of_key(key)
         if texts.trust is not None:
-            self.trusted = parse_certificates(texts.trust)
-            _check_valid(max(self.trusted, key=expiry_s), texts.trust.origin, now_s)
+            self.trusted_pem = b"".join(_certificate_blocks(texts.trust))
+            self.trusted = _checked_cas(self.trusted_pem, texts.trust.origin, now_s)
         self.chain_pem = pem_of_certificates(self.chain) or None
-        self.trusted_pem = pem_of_certificates(self.trusted) or None
 
     def load_into(self, context: ssl.SSLContext) -> None:
         """Give a new context the key, the chain and the CAs. Raises CertificateError."""
+        if self.trusted_pem is not None:
+            context.load_verify_locations(cadata=self.trusted_pem.decode())
+        self.load_key_into(context)
+
+    def load_key_into(self, context: ssl.SSLContext) -> None:
+        """Give a new context the key and the chain. Raises CertificateError."""
         try:
-            if self.trusted_pem is not None:
-                context.load_verify_locations(cadata=self.trusted_pem.decode())
             if self.key_pem is not None and self.chain_pem is not None:
                 with _private_file(self.key_pem + self.chain_pem) as path:
                     context.load_cert_chain(path)
@@ -65,13 +91,39 @@ class KeyMaterial:
             raise CertificateError(f"OpenSSL refuses the key or a certificate: {error}") from None
 
 
-def parse_certificates(text: PemText) -> list[x509.Certificate]:
-    """Return all certificates of a text, and at least one. Raises CertificateError."""
+def _checked_cas(pem: bytes, origin: str, now_s: float) -> list[Validity]:
+    """Raise CertificateError if a truststore is damaged, or has only expired certificates.
+
+    OpenSSL reads it, as it does for connections. `cryptography` warns that it will refuse a serial number that is not
+    positive, which several public roots have.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        context.load_verify_locations(cadata=pem.decode("ascii"))
+        cas = [
+            Validity(*(ssl.cert_time_to_seconds(str(ca[name])) for name in ("notBefore", "notAfter")))
+            for ca in context.get_ca_certs()
+        ]
+    except OSError, ValueError:
+        raise CertificateError(f"{origin} has a damaged certificate") from None
+    # A server's own certificate may be trusted, too. OpenSSL does not tell its dates.
+    if len(cas) == context.cert_store_stats()["x509"]:
+        max(cas, key=lambda ca: ca.end_s).check(origin, now_s)
+    return cas
+
+
+def _certificate_blocks(text: PemText) -> list[bytes]:
     blocks = _blocks(text, b"CERTIFICATE")
     if not blocks:
         raise CertificateError(f"{text.origin} has no certificate in PEM format; {_CONVERT}")
     if len(blocks) != text.data.count(b"BEGIN CERTIFICATE-"):
         raise CertificateError(f"{text.origin} has an incomplete certificate")
+    return blocks
+
+
+def parse_certificates(text: PemText) -> list[x509.Certificate]:
+    """Return all certificates of a text, and at least one. Raises CertificateError."""
+    blocks = _certificate_blocks(text)
     try:
         certificates = [x509.load_pem_x509_certificate(block) for block in blocks]
         certificates[0].public_key()
@@ -139,16 +191,6 @@ def is_valid_for(certificate: x509.Certificate, host: str) -> bool:
     except ValueError:
         matching = {host.lower(), f"*.{host.lower().partition('.')[2]}"}
     return not matching.isdisjoint(name.lower() for name in alternative_names(certificate))
-
-
-def _check_valid(certificate: x509.Certificate, origin: str, now_s: float) -> None:
-    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    if now_s > end.timestamp():
-        raise CertificateError(f"the certificate in {origin} expired on {end:%Y-%m-%d %H:%M} UTC: renew it")
-    if now_s < begin.timestamp():
-        raise CertificateError(
-            f"the certificate in {origin} is not valid before {begin:%Y-%m-%d %H:%M} UTC: check this machine's clock"
-        )
 
 
 def _blocks(text: PemText, kind: bytes) -> list[bytes]:

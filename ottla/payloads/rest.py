@@ -8,6 +8,7 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 from ottla.common.backoff import Backoff
+from ottla.common.client_tls import accepting_ordinary_cas
 from ottla.payloads.errors import SchemaRegistryError
 
 try:
@@ -50,7 +51,8 @@ class Rest:
         """
         self.url, in_url = _split_credentials(url)
         self._auth = auth or in_url
-        self._tls = tls or httpx2.create_ssl_context()
+        # The library's context also finds the CAs in the key stores of macOS and Windows.
+        self._tls = tls or accepting_ordinary_cas(httpx2.create_ssl_context())
         self._timeout_s = timeout_s
 
     async def get[T](self, path: str, response_type: type[T]) -> T:

@@ -1,7 +1,6 @@
 """Checks bearer tokens, and keeps the identity provider's keys up to date."""
 
 import asyncio
-import ssl
 from collections.abc import Mapping
 from contextlib import closing
 from http.client import HTTPException
@@ -13,6 +12,7 @@ from ottla.cluster.security.authentication.errors import LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.settings import TokenSettings
 from ottla.cluster.security.authentication.tokens import SigningKey, key_id_of, parse_key_set, validate_token
+from ottla.common.client_tls import client_context
 from ottla.common.clock import Clock, real_time
 from ottla.common.concurrency import wait_for_futures
 from ottla.common.http_connection import http_connection
@@ -129,7 +129,7 @@ def read_key_set(url: str) -> Mapping[str, SigningKey]:
 def _download(server: str, target: str) -> bytes:
     """Redirects are not followed: they could lead to a server without TLS."""
     ends_s = real_time.monotonic() + FETCH_TIMEOUT_S
-    with closing(http_connection(server, SILENCE_S, ssl.create_default_context(), use_proxy=True)) as connection:
+    with closing(http_connection(server, SILENCE_S, client_context(), use_proxy=True)) as connection:
         connection.request("GET", target, headers={"Accept": "application/json"})
         with connection.getresponse() as response:
             if response.status != 200:

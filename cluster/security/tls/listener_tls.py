@@ -188,9 +188,10 @@ class ListenerTls:
     def _use_certificates(self, loaded: LoadedTls) -> None:
         self._loaded: LoadedTls = loaded
         now_s = real_time.time()
-        for kind, certificates in (("certificate", loaded.material.chain), ("ca", loaded.material.trusted)):
+        chain, cas = map(expiry_s, loaded.material.chain), (ca.end_s for ca in loaded.material.trusted)
+        for kind, ends_s in (("certificate", chain), ("ca", cas)):
             # A bundle may contain CAs that expired long ago.
-            valid = [expires_s for expires_s in map(expiry_s, certificates) if expires_s >= now_s]
+            valid = [expires_s for expires_s in ends_s if expires_s >= now_s]
             if valid:
                 self.counters.expiry_s[kind] = min(valid)
             else:

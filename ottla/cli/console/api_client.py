@@ -1,7 +1,6 @@
 """Reads the console's JSON API from any node that answers."""
 
 import http.client
-import ssl
 from typing import Self
 from urllib.parse import urlsplit
 
@@ -12,6 +11,7 @@ from ottla.client.admin import Admin
 from ottla.client.cluster_view import addresses_and_config
 from ottla.client.security.client_config import ClientConfig
 from ottla.cluster.console.routes import PREFIX
+from ottla.common.client_tls import client_context
 from ottla.common.http_connection import http_connection
 from ottla.common.wording import counted
 from ottla.errors import OttlaError
@@ -82,7 +82,7 @@ class ConsoleApiClient:
             headers = dict(credentials.grpc_metadata())
         context = None
         if parts.scheme == "https":
-            context = (credentials and credentials.ssl_context()) or ssl.create_default_context()
+            context = (credentials and credentials.ssl_context()) or client_context()
         use_proxy = credentials is not None and credentials.uses_proxy
         connection = http_connection(parts.netloc, timeout_s, context, use_proxy=use_proxy)
         try:

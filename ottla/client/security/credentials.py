@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ottla.certificates.pem_sources import PemSources, PemTexts
 from ottla.client.security import client_settings as keys
 from ottla.client.security.client_settings import ClientConfigError
+from ottla.common.client_tls import client_context
 from ottla.common.clock import real_time
 from ottla.common.http_proxy import is_loopback
 from ottla.common.secret import Secret
@@ -102,10 +103,8 @@ class ClientCredentials:
         """Return a new context for sockets; None for plain text. Without a truststore it trusts the system's CAs."""
         if self.tls is None:
             return None
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        if not self.tls.trusted:
-            context.load_default_certs()
-        self.tls.load_into(context)
+        context = client_context(self.tls.trusted_pem)
+        self.tls.load_key_into(context)
         return context
 
 
