@@ -19,7 +19,7 @@ from ottla.client.admin import Admin
 from ottla.client.bulk_sender import BulkSender
 from ottla.client.claim_checks.claim_check import has_claim_check
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import BrokerError, ClientError, UnreadableRecordsError
+from ottla.client.errors import BrokerError, ClientError, UnreadableRecordsError, suppress_codes
 from ottla.client.fetching.single_fetch import fetch_batches
 from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.producer import CompressionName, Producer
@@ -163,7 +163,7 @@ class TopicCopy:
 
     async def _prepare_target(self, source: pb.Topic, partitions: int | None) -> bool:
         """Return whether the target is new."""
-        name = self._target
+        name, is_created = self._target, False
         try:
             target = await self._snapshot(name)
         except BrokerError as error:
@@ -171,13 +171,17 @@ class TopicCopy:
                 raise
             # Throttles name the replicas of the source.
             settings = {key: value for key, value in source.configs.items() if ".throttled." not in key}
-            await self._admin.create_topic(
-                name,
-                partitions=partitions or len(source.partitions),
-                replication_factor=min(len(partition.replicas) for partition in source.partitions),
-                configs=settings | KEEPS_TIMESTAMPS,
-            )
-            return True
+            # The request is repeated after a lost answer, and then finds its own topic.
+            with suppress_codes(ErrorCode.TOPIC_ALREADY_EXISTS):
+                await self._admin.create_topic(
+                    name,
+                    partitions=partitions or len(source.partitions),
+                    replication_factor=min(len(partition.replicas) for partition in source.partitions),
+                    configs=settings | KEEPS_TIMESTAMPS,
+                )
+                return True
+            target = await self._snapshot(name)
+            is_created = KEEPS_TIMESTAMPS.items() <= dict(target.topic.configs).items()
         if any(target.offsets):
             raise ClientError(f"{name} already has records: delete it, or choose another name for the target")
         if partitions not in (None, len(target.offsets)):
@@ -187,7 +191,7 @@ class TopicCopy:
             raise ClientError(
                 f"{name} would replace the timestamps (LogAppendTime): delete it, so that the copy creates it"
             )
-        return False
+        return is_created
 
     async def _fill(self, source: _Snapshot, *, is_created: bool, by_key: bool) -> CopyResult:
         now, settings = asyncio.get_running_loop().time, await self._settings(self._source)
