@@ -109,12 +109,15 @@ class Sender:
         self._settled = asyncio.Event()
         self.failure: Exception | None = None
         """The error of the first batch that has failed since `begin_transaction`."""
+        self.obstacle: Exception | None = None
+        """The last error since then after which a batch was sent again."""
 
     def begin_transaction(self, producer_id: int, epoch: int) -> None:
         """Send with a new epoch, and with new queues, which late responses of earlier transactions do not affect."""
         assert self.idle, "the last transaction has delivered or abandoned its batches"
         self._queues.clear()
         self._identity, self._linger_s, self.failure = (producer_id, epoch), self._settings.linger_s, None
+        self.obstacle = None
 
     @property
     def has_records(self) -> bool:
@@ -344,6 +347,8 @@ class Sender:
             self._done(queue, batch)
             return
         batch.refused = True
+        if not needs_identity:
+            self.obstacle = error
         if queue.all_refused:
             self._resend(queue)
 

@@ -245,7 +245,7 @@ class DelayedSender:
             if loop.time() - since_s > self._delivery_timeout_s:
                 raise UnknownOutcomeError(
                     f"a delayed record for {first.topic} was not acknowledged within {self._delivery_timeout_s:g} s; "
-                    f"it may have been stored"
+                    f"it may have been stored: {cause}"
                 ) from cause
             await asyncio.sleep(RETRY_S)
         for (_, batch, _), published in zip(together, response.records, strict=True):

@@ -168,4 +168,7 @@ class TransactionManager:
             raise self._aborted(cause) from cause
 
     def _aborted(self, cause: BaseException | None) -> TransactionAbortedError:
-        return TransactionAbortedError(f"{self._name} was aborted: {cause}. Run it again")
+        # A timeout at the coordinator says nothing about what has taken so long.
+        obstacle = str(self._sender.obstacle or "")
+        before = "" if obstacle in str(cause) else f". Before that, its records had to wait: {obstacle}"
+        return TransactionAbortedError(f"{self._name} was aborted: {cause}{before}. Run it again")
