@@ -4,14 +4,23 @@ Metadata comes from the node's own image, offsets and groups from the nodes that
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.metrics.dead_letter_counts import dead_letters_of
-from ottla.cluster.metrics.positions import Job, PositionState, group_figures, measure, with_hosted_work
+from ottla.cluster.metrics.dead_letter_counts import WaitingCount, dead_letters_of
+from ottla.cluster.metrics.positions import (
+    Job,
+    PositionState,
+    expected_topics,
+    group_figures,
+    is_stuck,
+    measure,
+    waiting_record,
+    with_hosted_work,
+)
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import (
     ASK_REPORTER,
@@ -42,6 +51,7 @@ class PartitionOffsets(NamedTuple):
 
     log_start: int
     high_watermark: int
+    high_watermark_before: int = -1
 
 
 class GroupLag(NamedTuple):
@@ -57,6 +67,7 @@ class GroupLag(NamedTuple):
     """The age of the next record to read, or -1 if that is unknown."""
     queue: QueueFigures | None = None
     given_up: Sequence[int] = ()
+    is_stuck: bool = False
 
 
 class CoordinatedGroup(NamedTuple):
@@ -74,6 +85,7 @@ class CoordinatedGroup(NamedTuple):
     queue: QueueFigures | None = None
     """None unless it uses Consume, Pull or handlers."""
     dead_letters: int | None = None
+    may_have_more_dead_letters: bool = False
 
 
 class QueueFacts(NamedTuple):
@@ -161,22 +173,35 @@ class ClusterCollector:
         }
         await timestamps.look_up(image, behind)
         groups, records = [], await _records_by_topic(image, offsets)
-        dead_letters = {report.node_id: report.dead_letters for report in reports}
+        by_node = {report.node_id: report for report in reports}
+
+        def counted(node_id: int, topic: str) -> WaitingCount:
+            report = by_node.get(node_id) or NodeReport(node_id)
+            return WaitingCount(report.dead_letters.get(topic), topic in report.partly_counted)
+
         for node_id, group, positions in all_groups:
-            lags = [self._lag(position, offsets, timestamps) async for position in in_slices(positions, 40)]
+            expected = expected_topics(group.members, group.subscribed or group.share_topics, positions)
+            lags = [self._lag(at, offsets, timestamps, expected) async for at in in_slices(positions, 40)]
             uncommitted = await uncommitted_records(group, records)
             queue = group_figures([lag.queue for lag in lags], has_uncommitted=bool(uncommitted))
-            dead = dead_letters_of(group.group_id, image, lambda node, topic: dead_letters.get(node, {}).get(topic))
-            details = group.retries if queue is None else queue.retries, group.is_outage, uncommitted, queue, dead
+            dead = dead_letters_of(group.group_id, image, counted)
+            details = group.retries if queue is None else queue.retries, group.is_outage, uncommitted, queue, *dead
             groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *details))
         return ClusterFacts(image, offsets, groups)
 
     def _lag(
-        self, at: PositionState, offsets: Mapping[tuple[str, int], PartitionOffsets], timestamps: NextRecordTimestamps
+        self,
+        at: PositionState,
+        offsets: Mapping[tuple[str, int], PartitionOffsets],
+        timestamps: NextRecordTimestamps,
+        expected: Container[str],
     ) -> GroupLag:
-        lag, lag_s, queue = measure(at, offsets.get((at.topic, at.partition)), timestamps.records, self._now_wall_ms())
+        led = offsets.get((at.topic, at.partition))
+        lag, lag_s, queue = backlog = measure(at, led and led[:2], timestamps.records, self._now_wall_ms())
+        waiting = led and waiting_record(at, backlog, timestamps.records, led.high_watermark_before)
         known = -1 if lag is None else lag, -1.0 if lag_s is None else lag_s
-        return GroupLag(at.topic, at.partition, at.offset, *known, queue, at.given_up)
+        stuck = is_stuck(at, backlog, waiting, expected)
+        return GroupLag(at.topic, at.partition, at.offset, *known, queue, at.given_up, stuck)
 
     async def _ask(self, node_id: int, query: ReporterQuery) -> ReporterReply:
         """Return an empty reply for a node that is down; monitoring then shows a gap."""
@@ -190,7 +215,7 @@ async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[
         async for led in in_slices(report.partitions):
             partition = image.partition(led.topic, led.partition)
             if partition is not None and partition.leader == report.node_id:
-                offsets = PartitionOffsets(led.log_start, led.high_watermark)
+                offsets = PartitionOffsets(led.log_start, led.high_watermark, led.high_watermark_before)
                 by_partition[led.topic, led.partition] = offsets
     return by_partition
 
@@ -218,9 +243,14 @@ async def uncommitted_records(group: GroupReport, records: Mapping[str, Mapping[
 async def _positions(image: MetadataImage, group: GroupReport, reports: Sequence[NodeReport]) -> list[PositionState]:
     """Return a group's positions. Those of a share group that no node has reported have the offset -1."""
     if not group.share_topics:
+        standing, pending = set(group.standing), set(group.pending)
         committed = [
-            PositionState(at.topic, at.partition, at.offset, work=work)
-            async for at, work in in_slices(zip_longest(group.positions, group.work[: len(group.positions)]))
+            PositionState(
+                at.topic, at.partition, at.offset, is_pending=index in pending, work=work, is_standing=index in standing
+            )
+            async for index, (at, work) in in_slices(
+                enumerate(zip_longest(group.positions, group.work[: len(group.positions)]))
+            )
         ]
         return with_hosted_work(group.group_id, committed, (report.hosted for report in reports))
     stored = await join_share_positions(group.group_id, (report.share_positions for report in reports))

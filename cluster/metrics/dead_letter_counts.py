@@ -1,24 +1,35 @@
-"""Counts the dead letters that wait for a decision, by reading each record of a dead-letter topic once."""
+"""Counts the dead letters that wait for a decision, reading as little as `open_numbers.py` allows."""
 
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.records.record import Record
 from ottla.records.stream import decode_batches
 from ottla.retries import topic_names
-from ottla.retries.core.dead_letter_records import DeadLetterDecision, DeadLetterVerdict, read
+from ottla.retries.core.dead_letter_records import read
+from ottla.retries.core.open_numbers import OpenNumbers, longer_piece
 from ottla.storage.disk_reads import read_without_blocking
 
 READ_BYTES = 256 << 10
 UNPACKED_BYTES_MAX = 2 << 20
-OFFSETS_MAX = 200_000
-"""A longer topic is not counted. Each offset takes one byte."""
+ENOUGH = 50_000
+"""With this many open dead letters, older records are not read. It also limits the ranges that are kept."""
+BEHIND_MAX = 20_000
+"""After so many new records, counting begins again at the end. They may all be decided, or arrive faster than they are
+read."""
+
+
+class WaitingCount(NamedTuple):
+    """The dead letters that wait. None is unknown."""
+
+    total: int | None = None
+    is_lower_bound: bool = False
 
 
 class DeadLetterCount:
@@ -26,61 +37,59 @@ class DeadLetterCount:
 
     def __init__(self, partition: Partition) -> None:
         self._partition = partition
-        self._start = partition.log.local_start_offset
-        self._waiting = bytearray()
+        self._counted = self._piece(partition.high_watermark)
+        self._longer: OpenNumbers | None = None
+        """It replaces `_counted` when it has reached the end. Until then, it may lack decisions."""
         self._is_unreadable = False
 
     @property
-    def is_behind(self) -> bool:
-        """Whether there are records to read."""
-        partition = self._partition
-        is_countable = not self._is_unreadable and partition.high_watermark - self._log_start <= OFFSETS_MAX
-        return is_countable and max(self._end, self._log_start) < partition.high_watermark
+    def waiting(self) -> WaitingCount:
+        """The count is unknown until a piece is read to the end."""
+        counted = self._counted
+        counted.on_deleted(self._partition.log.local_start_offset)
+        if counted.read_to < self._partition.high_watermark or not (counted.is_whole or counted.numbers.count):
+            return WaitingCount()
+        return WaitingCount(counted.numbers.count, not counted.is_whole)
 
-    @property
-    def waiting(self) -> int | None:
-        """The number of dead letters that wait; None until the whole topic is read."""
-        self._drop_deleted()
-        return self._waiting.count(1) if self._end >= self._partition.high_watermark else None
+    def _piece(self, too_short_from: int) -> OpenNumbers:
+        start = self._partition.log.local_start_offset
+        return OpenNumbers(start, longer_piece(start, self._partition.high_watermark, too_short_from))
 
-    @property
-    def _end(self) -> int:
-        return self._start + len(self._waiting)
+    def _next_to_read(self) -> OpenNumbers | None:
+        start, end = self._partition.log.local_start_offset, self._partition.high_watermark
+        if self._longer is not None and self._longer.read_to >= end:
+            self._counted, self._longer = self._longer, None
+        counted = self._counted
+        if end - counted.read_to > BEHIND_MAX:
+            self._counted = counted = self._piece(end)
+        counted.on_deleted(start)
+        if counted.read_to < end:
+            return counted
+        if counted.is_whole or counted.numbers.count >= ENOUGH:
+            self._longer = None
+            return None
+        self._longer = self._longer or self._piece(counted.first)
+        self._longer.on_deleted(start)
+        return self._longer
 
-    @property
-    def _log_start(self) -> int:
-        return self._partition.log.local_start_offset
-
-    def _drop_deleted(self) -> None:
-        if self._log_start > self._start:
-            del self._waiting[: self._log_start - self._start]
-            self._start = self._log_start
-
-    async def read_more(self) -> None:
-        """Read the next READ_BYTES."""
-        self._drop_deleted()
+    async def read_more(self) -> bool:
+        """Read the next READ_BYTES. Returns False if there is nothing to read."""
+        if self._is_unreadable or (piece := self._next_to_read()) is None:
+            return False
         try:
             fetched = await read_without_blocking(
-                partial(self._partition.read_to_high_watermark, self._end, READ_BYTES)
+                partial(self._partition.read_to_high_watermark, piece.read_to, READ_BYTES)
             )
             async for record in in_slices(decode_batches(bytes(fetched.batches), max_bytes=UNPACKED_BYTES_MAX), 10):
-                if record.offset >= self._end:
-                    self._apply(record)
+                if record.offset >= piece.read_to:
+                    piece.read(record.offset, read(*record))
         except OttlaError:
             # The count stays unknown. The page of the dead letters reads the topic itself, and shows the error.
             self._is_unreadable = True
-            return
-        self._waiting += bytes(max(fetched.next_offset - self._end, 0))
-
-    def _apply(self, record: Record) -> None:
-        decoded = read(*record)
-        self._waiting += bytes(record.offset + 1 - self._end)
-        if isinstance(decoded, DeadLetterDecision):
-            for number in decoded.about:
-                if self._start <= number < record.offset:
-                    self._waiting[number - self._start] = decoded.verdict is DeadLetterVerdict.EDITED
-        elif decoded is not None:
-            self._waiting[-1] = 1
+            return False
+        piece.keep_only_count(ENOUGH)
+        piece.read_to = max(piece.read_to, fetched.next_offset)
+        return True
 
 
 class DeadLetterCounts:
@@ -91,7 +100,7 @@ class DeadLetterCounts:
         self._counts: dict[tuple[Partition, int], DeadLetterCount] = {}
         self._reading = asyncio.Lock()
 
-    async def count_waiting(self, reads_max: int, group: str | None = None) -> dict[str, int | None]:
+    async def count_waiting(self, reads_max: int, group: str | None = None) -> dict[str, WaitingCount]:
         """Return `DeadLetterCount.waiting` by topic, for one group or all. A later call reads on where this ends."""
         async with self._reading:
             led = [
@@ -103,14 +112,13 @@ class DeadLetterCounts:
             only = None if group is None else topic_names.dead_letters(group)
             counts = {key[0].topic: count for key, count in self._counts.items() if only in (None, key[0].topic)}
             for count in counts.values():
-                while reads_max and count.is_behind:
+                while reads_max and await count.read_more():
                     reads_max -= 1
-                    await count.read_more()
             return {topic: count.waiting async for topic, count in in_slices(counts.items(), 10)}
 
 
-def dead_letters_of(group: str, image: MetadataImage, reported: Callable[[int, str], int | None]) -> int | None:
-    """Return a group's dead letters that wait, or None if that is unknown. `reported` takes a node and a topic."""
+def dead_letters_of(group: str, image: MetadataImage, reported: Callable[[int, str], WaitingCount]) -> WaitingCount:
+    """Return a group's dead letters that wait. `reported` takes a node and a topic."""
     topic = topic_names.dead_letters(group)
     partition = image.partition(topic, 0)
-    return 0 if partition is None else reported(partition.leader, topic)
+    return WaitingCount(0) if partition is None else reported(partition.leader, topic)

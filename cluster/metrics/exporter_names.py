@@ -102,13 +102,18 @@ def _whole_groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         family("ottla_consumergroup_retries", "Jobs that wait for a retry.", lambda group: group.retries),
         family(
             "ottla_consumergroup_dead_letters",
-            "Dead letters that wait for a decision.",
+            "Dead letters that wait for a decision. A large count may be a lower bound.",
             lambda group: group.dead_letters if group.queue or group.dead_letters else None,
         ),
         family(
             "ottla_consumergroup_oldest_job_age_seconds",
             "The time since the oldest unfinished job was published; 0 if there is none.",
             lambda group: group.queue.oldest_job_s if group.queue else None,
+        ),
+        family(
+            "ottla_consumergroup_stuck",
+            "1 if the members of a group have left a record waiting for 30 s, and no job's deadline will end that.",
+            lambda group: int(any(lag.is_stuck for lag in group.lags)),
         ),
         family(
             "ottla_consumergroup_outage",
@@ -199,7 +204,7 @@ async def _by_partition(facts: ClusterFacts) -> list[Family]:
 async def _by_topic(facts: ClusterFacts) -> list[Family]:
     newest: dict[str, int] = {}
     oldest: dict[str, int] = {}
-    async for (topic, _), (log_start, high_watermark) in in_slices(facts.offsets.items()):
+    async for (topic, _), (log_start, high_watermark, _) in in_slices(facts.offsets.items()):
         newest[topic] = newest.get(topic, 0) + high_watermark
         oldest[topic] = oldest.get(topic, 0) + log_start
     behind = 0

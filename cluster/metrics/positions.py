@@ -1,8 +1,15 @@
 """A group's position in one partition, and its lag and its jobs there. The metrics, the console and DescribeQueue all
 measure them here. Pure.
+
+They also share the one rule for *stuck*: members read the partition, a record has waited there for STUCK_S, and the
+group has finished none in that time. No open transaction explains it, and in a queue, a job is ready. A queue is not
+stuck while its clients of Consume or Pull finish or hold any job, because each has a deadline. A handler's has none.
+
+The times come from the console's samples. Without those, the last commit and the record's timestamp stand in. They can
+mislead, because a consumer may repeat its commit, and a producer chooses the timestamp.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -12,6 +19,8 @@ from ottla.cluster.replication.next_record import NextRecord
 from ottla.retries import topic_names
 from ottla.retries.core.partition_work import PartitionWork
 from ottla.retries.core.queue_figures import QueueFigures, count_jobs, total_figures, with_stored_retries
+
+STUCK_S = 30
 
 
 class CommittedPosition(Struct, frozen=True, array_like=True):
@@ -39,6 +48,16 @@ class PositionState(Struct, frozen=True, array_like=True, gc=False):
     """Only in a queue."""
     given_up: Sequence[int] = ()
     """The latest offsets that a share group has given up. Only the report of a single group has them."""
+    is_standing: bool = False
+    """Whether the group has finished nothing for STUCK_S. See `with_earlier_offset`."""
+    is_hosted: bool = False
+    """Whether a node reads the partition for the clients of Consume or Pull."""
+
+    def with_earlier_offset(self, offset_before: int, now_ms: int) -> PositionState:
+        """Return the position with its `progress` of STUCK_S ago, which is -1 if it is unknown."""
+        has_old_commit = 0 < self.committed_ms <= now_ms - 1000 * STUCK_S
+        is_standing = has_old_commit if offset_before < 0 else self.progress == offset_before
+        return replace(self, offset_before=offset_before, is_standing=is_standing)
 
     @property
     def progress(self) -> int:
@@ -137,7 +156,9 @@ def with_hosted_work(
         stored = hosted.get((topic_names.retry_log(group, at.topic), at.partition, True))
         return work if stored is None else with_stored_retries(work, stored)
 
-    return [replace(at, work=current(at)) for at in positions] if hosted else list(positions)
+    if not hosted:
+        return list(positions)
+    return [replace(at, work=current(at), is_hosted=(at.topic, at.partition, False) in hosted) for at in positions]
 
 
 def measure(
@@ -166,6 +187,30 @@ def measure(
     if (retry := position.oldest_retry) is not None:
         oldest_job_s = _age_s(records.get(retry) or NextRecord(retry.offset), now_ms)
     return Backlog(lag, lag_s, count_jobs(work, lag, oldest_job_s))
+
+
+def waiting_record(
+    position: PositionState, backlog: Backlog, records: Mapping[CommittedPosition, NextRecord], end_before: int
+) -> NextRecord | None:
+    """Return the record at which a group has stood for STUCK_S. end_before: the high watermark then, or -1."""
+    if not (backlog.lag and position.is_standing):
+        return None
+    record = records.get(position.next_to_read) or NextRecord(position.next_to_read.offset)
+    has_waited = (backlog.lag_s or 0) >= STUCK_S if end_before < 0 else record.offset < end_before
+    return record if has_waited else None
+
+
+def expected_topics(members: int, subscribed: Sequence[str], positions: Iterable[PositionState]) -> Container[str]:
+    """Return the topics in which a group must make progress, or else is stuck."""
+    is_busy = any(at.is_hosted and (not at.is_standing or (at.work and at.work.in_progress)) for at in positions)
+    return set(subscribed) if members and not is_busy else ()
+
+
+def is_stuck(position: PositionState, backlog: Backlog, waiting: NextRecord | None, expected: Container[str]) -> bool:
+    """Return whether a group is stuck in a partition, given its `waiting_record` and `expected_topics`."""
+    if waiting is None or waiting.is_open or position.is_pending:
+        return False
+    return position.topic in expected and (backlog.queue is None or bool(backlog.queue.ready))
 
 
 def group_figures(partitions: Sequence[QueueFigures | None], *, has_uncommitted: bool) -> QueueFigures | None:

@@ -16,7 +16,7 @@ from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.views import described
 from ottla.cluster.metrics.dead_letter_counts import DeadLetterCounts
-from ottla.cluster.metrics.positions import CommittedPosition, HostedGroups, Job, PositionState
+from ottla.cluster.metrics.positions import STUCK_S, CommittedPosition, HostedGroups, Job, PositionState
 from ottla.cluster.metrics.scrape_times import ScrapeTimes
 from ottla.cluster.metrics.stored_retries import StoredRetries
 from ottla.cluster.peers.network import TrafficClass
@@ -28,8 +28,8 @@ from ottla.cluster.shares.core.coordinator import ShareCoordinator
 from ottla.common.clock import Clock
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.retries.core import retry_summary
-from ottla.retries.core.finished_offsets import is_reset
+from ottla.retries import topic_names
+from ottla.retries.core import resets, retry_summary
 from ottla.retries.core.partition_work import CALLS_MAX, PartitionWork, calls_in, finished_count, work_in
 from ottla.retries.core.queue_figures import without_owner
 
@@ -51,6 +51,8 @@ class LedPartition(Struct, frozen=True, array_like=True):
     log_start: int
     high_watermark: int
     """The offset after the last readable record."""
+    high_watermark_before: int = -1
+    """That of STUCK_S ago, if it is known."""
 
 
 SharePositions = dict[str, list[PositionState]]
@@ -97,6 +99,9 @@ class GroupReport(Struct, frozen=True, array_like=True):
     """The topics that the members of a consumer group read."""
     work: Sequence[PartitionWork] = ()
     """In a queue, the `PositionState.work` of each position."""
+    standing: Sequence[int] = ()
+    pending: Sequence[int] = ()
+    """The indexes of the positions with `PositionState.is_standing` and `is_pending`."""
 
 
 class NodeReport(Struct, frozen=True, array_like=True):
@@ -114,6 +119,8 @@ class NodeReport(Struct, frozen=True, array_like=True):
     jobs: Sequence[Job] = ()
     pulls_end_in_ms: int | None = None
     """This and `jobs` are only in the report of a single group. See `QueueHost`."""
+    partly_counted: tuple[str, ...] = ()
+    """The topics for which `dead_letters` is a lower bound."""
 
 
 class GetNodeReport(Struct, frozen=True, tag="report"):
@@ -164,6 +171,18 @@ class QueueHost(Protocol):
         ...
 
 
+class History(Protocol):
+    """Knows earlier offsets by partition. A sample is empty if there is none."""
+
+    def progress_at(self, topic: str, group: str, at_s: int) -> Sequence[float]:
+        """Return a group's `PositionState.progress`."""
+        ...
+
+    def high_watermarks_at(self, topic: str, at_s: int) -> Sequence[float]:
+        """Return a topic's high watermarks."""
+        ...
+
+
 class Reporter:
     """Reports the state of this node, in steps that yield to the event loop."""
 
@@ -179,6 +198,8 @@ class Reporter:
     ) -> None:
         self.node_id = node_id
         self.scrapes = ScrapeTimes()
+        self.history: History | None = None
+        """The console's sampler, if the node has one."""
         self.dead_letters = DeadLetterCounts(replicas)
         self._stored_retries = StoredRetries(replicas, metadata)
         self._queues = queues
@@ -200,9 +221,11 @@ class Reporter:
 
     async def report(self, only: str | None = None) -> NodeReport:
         """Return the partitions that this node leads and the groups that it coordinates, or `only` one group."""
-        dead_letters = await self.dead_letters.count_waiting(DEAD_LETTER_READS, only)
-        partitions = [_led(partition) async for partition in in_slices(list(self._replicas.led()))]
-        groups, left_out, share_positions, hosted = await self.collect_groups(lambda _topic, _group: (), only)
+        counts = await self.dead_letters.count_waiting(DEAD_LETTER_READS, only)
+        history, before_s = self.history, self._clock.wall_ms() // 1000 - STUCK_S
+        ends = cache(lambda topic: history.high_watermarks_at(topic, before_s) if history else ())
+        partitions = [_led(each, ends(each.topic)) async for each in in_slices(list(self._replicas.led()))]
+        groups, left_out, share_positions, hosted = await self.collect_groups(before_s, only)
         reports = []
         async for group in in_slices(groups, 10):
             positions = [
@@ -210,13 +233,19 @@ class Reporter:
             ]
             shared, read = (group.subscribed, ()) if group.is_share else ((), group.subscribed)
             work = [at.work for at in group.positions if at.work is not None]
-            reports.append(
-                GroupReport(
-                    group.group, group.members, tuple(positions), group.retries, group.is_outage, shared, read, work
-                )
-            )
+            standing = [index for index, at in enumerate(group.positions) if at.is_standing]
+            pending = [index for index, at in enumerate(group.positions) if at.is_pending]
+            state = group.group, group.members, tuple(positions), group.retries, group.is_outage
+            reports.append(GroupReport(*state, shared, read, work, standing, pending))
         report = NodeReport(
-            self.node_id, tuple(partitions), tuple(reports), left_out, share_positions, hosted, dead_letters
+            self.node_id,
+            tuple(partitions),
+            tuple(reports),
+            left_out,
+            share_positions,
+            hosted,
+            dead_letters={topic: waiting.total for topic, waiting in counts.items()},
+            partly_counted=tuple(topic for topic, waiting in counts.items() if waiting.is_lower_bound),
         )
         if only is None:
             return report
@@ -234,8 +263,15 @@ class Reporter:
                 )
         return jobs
 
-    async def collect_groups(self, earlier_offsets: EarlierOffsets, only: str | None = None) -> CollectedGroups:
-        """Return the groups that this node coordinates or reads, and the positions of share groups that it stores."""
+    async def collect_groups(self, before_s: int, only: str | None = None) -> CollectedGroups:
+        """Return the groups that this node coordinates or reads, and the positions of share groups that it stores.
+
+        before_s: The time that their progress is compared with.
+        """
+
+        def earlier_offsets(topic: str, group: str) -> Sequence[float]:
+            return self.history.progress_at(topic, group, before_s) if self.history else ()
+
         groups, entries, left_out = [], 0, 0
         async for coordinator, group in in_slices(coordinated_groups(self._coordinators.shards(), only), 10):
             if entries > POSITIONS_MAX:
@@ -244,14 +280,14 @@ class Reporter:
             groups.append(await self._group(coordinator, group, earlier_offsets))
             entries += 1 + len(group) // 100 + len(groups[-1].positions) + len(groups[-1].subscribed)
         share_positions: SharePositions = {}
-        earlier_offsets = cache(earlier_offsets)
+        earlier_shares, now_ms = cache(earlier_offsets), self._clock.wall_ms()
         async for group, position in self.share_positions(only):
             if entries > POSITIONS_MAX:
                 # The lag in the other partitions is shown as unknown.
                 break
             entries += 1 if group in share_positions else 2 + len(group) // 100
-            earlier = offset_in(earlier_offsets(position.topic, group), position.partition)
-            share_positions.setdefault(group, []).append(replace(position, offset_before=earlier))
+            earlier = offset_in(earlier_shares(position.topic, group), position.partition)
+            share_positions.setdefault(group, []).append(position.with_earlier_offset(earlier, now_ms))
         hosted = await self._queues.hosted_work(only)
         room = max(POSITIONS_MAX - sum(map(len, hosted.values())), 0) // 2
         async for stored in in_slices((await self._stored_retries.stored_work(self._clock.wall_ms(), only))[:room]):
@@ -276,21 +312,28 @@ class Reporter:
         members, state = kind.member_count(group), described(coordinator, group).state
         image, topics = self._metadata.image, kind.subscribed_topics(group)
         commits = list(coordinator.offsets.of(group).items())
-        is_queue = any(not is_reset(at.offset, at.metadata) for _, at in commits if at.metadata)
+        is_queue = any(resets.continued(at.offset, at.metadata) is not None for _, at in commits if at.metadata)
+        if not (is_queue or members):
+            # After a replay, only its retry logs show that a group is a queue.
+            sources = {topic for (topic, _), _ in commits}
+            is_queue = any(topic_names.retry_log(group, topic) in image.topics_by_name for topic in sources)
         async for (topic, partition), at in in_slices(commits, 10 if is_queue else SLICE):
             if topic not in before:
                 before[topic] = earlier_offsets(topic, group)
             earlier = offset_in(before[topic], partition)
             finished = work = None
             if is_queue:
-                finished = finished_count(at.offset, at.metadata)
-                work = work_in(at.offset, at.metadata) or PartitionWork(at.offset, oldest=at.offset)
-                if topic not in topics:
+                finished = finished_count(at.offset, resets.continued(at.offset, at.metadata) or "")
+                work = work_in(at.offset, at.metadata)
+                if work is None:
+                    work = PartitionWork(at.offset, finished, oldest=at.offset)
+                    if topic not in topics:
+                        work = self._after_reset(work, topic_names.retry_log(group, topic), partition)
+                elif topic not in topics:
                     work = without_owner(work, self._clock.wall_ms())
             is_pending = (topic, partition) in pending
-            positions.append(
-                PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier, is_pending, finished, work)
-            )
+            position = PositionState(topic, partition, at.offset, at.committed_wall_ms, -1, is_pending, finished, work)
+            positions.append(position.with_earlier_offset(earlier, self._clock.wall_ms()))
             if at.metadata:
                 summaries.append(retry_summary.read(at.metadata))
         retries = retry_summary.total(summaries)
@@ -306,6 +349,11 @@ class Reporter:
             subscribed=sorted(topics & image.topics_by_name.keys()),
             is_share=share is not None,
         )
+
+    def _after_reset(self, work: PartitionWork, retry_log: str, partition: int) -> PartitionWork:
+        """Return the work of a partition that nobody reads. Only the leader of its retry log knows the retries."""
+        has_retry_log = self._metadata.image.partition(retry_log, partition) is not None
+        return replace(work, in_progress=0, retrying=None if has_retry_log else 0, has_owner=False)
 
     async def _next_records(self, positions: Sequence[CommittedPosition]) -> list[NextRecord]:
         led = {
@@ -348,10 +396,10 @@ def offset_in(sample: Sequence[float], partition: int) -> int:
     return int(sample[partition]) if 0 <= partition < len(sample) else -1
 
 
-def _led(partition: Partition) -> LedPartition:
+def _led(partition: Partition, earlier_ends: Sequence[float]) -> LedPartition:
     number = partition.identity.partition
     start = partition.start_offset
-    return LedPartition(partition.topic, number, start, partition.high_watermark)
+    return LedPartition(partition.topic, number, start, partition.high_watermark, offset_in(earlier_ends, number))
 
 
 async def _next_record(partition: Partition | None, offset: int, reads_max: int) -> NextRecord:

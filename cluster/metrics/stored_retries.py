@@ -21,7 +21,6 @@ from ottla.records.stream import decode_batches
 from ottla.retries import topic_names
 from ottla.retries.core import retry_log_records
 from ottla.retries.core.partition_work import PartitionWork
-from ottla.retries.core.queue_figures import ready_times
 from ottla.retries.core.retry_log_records import RetryRecordType
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.storage.disk_reads import read_without_blocking
@@ -116,8 +115,8 @@ class StoredRetries:
             jobs = [job async for job in in_slices(state.waiting())]
             if jobs:
                 log.source, log.oldest = UUID(state.source), jobs[0].offset
-            times = ready_times((job.offset if job.key is None else job.key, job.tries.due_ms) for job in jobs)
-            log.ready_ms, self._replay = array("q", sorted([each async for each in in_slices(times)])), None
+            times = [job.tries.due_ms async for job in in_slices(jobs)]
+            log.ready_ms, self._replay = array("q", sorted(times)), None
 
     async def _read(self, log: _RetryLog, offset: int, max_bytes: int) -> tuple[list[Record], int]:
         """Return the records from an offset on, and the offset after them."""

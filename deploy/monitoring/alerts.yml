@@ -108,6 +108,13 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the others' by {{ $value | humanizeDuration }}"
 
+      - alert: OttlaGroupIsStuck
+        expr: min_over_time(ottla_consumergroup_stuck[2m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} has members, but finishes none of its waiting records: `ottla groups describe {{ $labels.consumergroup }}` says where"
+
       - alert: OttlaGroupIsBehind
         # The metric is missing for one scrape interval when another node takes over its export.
         # A long job holds nothing up while no other one is ready.

@@ -14,7 +14,7 @@ from ottla.cli.terminal import as_line, echo
 from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError, ClientError
 from ottla.common.clock import wall_ms
-from ottla.v1 import admin_pb2
+from ottla.v1 import admin_pb2, groups_pb2
 
 app = typer.Typer(no_args_is_help=True, help="Show consumer and share groups, and change their offsets.")
 
@@ -51,7 +51,7 @@ def list_(
     async def work(admin: Admin) -> list[Any]:
         groups = await admin.groups(states, types)
         return [
-            (listed, await _retries(admin, listed.group_id) if detailed and listed.type in CONSUMER_TYPES else 0)
+            (listed, await _retries(admin, listed) if detailed and listed.type in CONSUMER_TYPES else 0)
             for listed in groups
         ]
 
@@ -88,11 +88,12 @@ def list_(
             echo(as_line(listed.group_id))
 
 
-async def _retries(admin: Admin, group: str) -> int | None:
+async def _retries(admin: Admin, listed: groups_pb2.ListedGroup) -> int | None:
     """Return how many jobs of a group wait for a retry, or None if that is unknown."""
     from ottla.client.group_survey import is_queue
 
-    if not is_queue(await admin.group_offsets(group)):
+    group = listed.group_id
+    if not await is_queue(admin, group, await admin.group_offsets(group), has_members=listed.state != "Empty"):
         return 0
     figures = (await admin.describe_queue(group)).figures
     return figures.retries if figures.HasField("retries") else None

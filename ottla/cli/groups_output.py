@@ -92,11 +92,12 @@ def _offsets(facts: GroupDescription, *, verbose: bool) -> None:
 
 def _queue(queue: QueueDescription) -> None:
     figures = queue.figures
-    counts = figures.ready, figures.in_progress, figures.retries, queue.dead_letters
+    counts = figures.ready, figures.in_progress, figures.retries
+    dead_letters = _figure(queue.dead_letters) + "+" * queue.may_have_more_dead_letters
     echo("")
     print_table(
         ["READY", "IN-PROGRESS", "WAITING-FOR-RETRY", "DEAD-LETTERS", "OLDEST-UNFINISHED"],
-        [(*map(_figure, counts), _figure(figures.oldest_job_s, "{:.0f} s"))],
+        [(*map(_figure, counts), dead_letters, _figure(figures.oldest_job_s, "{:.0f} s"))],
         "keep",
     )
     echo("")
@@ -238,7 +239,12 @@ def _queue_as_json(queue: QueueDescription) -> dict[str, Any]:
         }
         for job in queue.jobs
     ]
-    return {**asdict(queue.figures), "dead_letters": queue.dead_letters, "jobs": jobs}
+    return {
+        **asdict(queue.figures),
+        "dead_letters": queue.dead_letters,
+        "may_have_more_dead_letters": queue.may_have_more_dead_letters,
+        "jobs": jobs,
+    }
 
 
 def _names(partitions: Sequence[TopicPartition]) -> list[str]:

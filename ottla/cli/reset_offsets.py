@@ -1,6 +1,7 @@
 """`ottla groups reset-offsets`: shows a plan, and carries it out with --execute."""
 
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 
@@ -11,11 +12,13 @@ from ottla.cli.groups import AllGroups, Groups, names, parse_topic_partitions, r
 from ottla.cli.terminal import echo, write_data
 from ottla.cli.times import FORMATS, echo_time, time_ms
 from ottla.client.admin import Admin
-from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive
-from ottla.client.offset_reset import OffsetResetError, Scenario, duration_ms, exported, imported
+from ottla.client.maintenance.group_reset import ResetTarget, commit_reset, plan_reset, require_inactive
+from ottla.client.offset_reset import Move, OffsetResetError, Scenario, duration_ms, exported, imported
 from ottla.common.clock import wall_ms
+from ottla.common.commands import command_line
 from ottla.common.text_files import PLAN_BYTES_MAX, TextFileError, read_text
 from ottla.common.wording import counted, listed
+from ottla.retries.core.resets import ResetEffect
 
 Topics = Annotated[
     list[str] | None,
@@ -43,7 +46,7 @@ DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the plan (def
 Execute = Annotated[bool, typer.Option("--execute", help="Apply the plan.")]
 Export = Annotated[bool, typer.Option("--export", help="Print the plan as CSV for --from-file.")]
 
-HANDLERS_NOTE = """The handlers get every record from the new offsets on, in order.
+REPLAY_NOTE = """The workers get every record from the new offsets on, in order.
 - Pending retries from there on start again with their first attempt; earlier ones keep waiting.
 - Dead letters stay. If the replay handles the record of one, discard it, or a redrive handles it again.
 - An inbox still skips the messages that it has seen."""
@@ -70,7 +73,9 @@ def reset_offsets(
 ) -> None:
     """Change the committed offsets of groups without active members.
 
-    A share group gets new start offsets, and forgets which later records were acknowledged.
+    For Consume, Pull and handlers, it says how many unfinished jobs are skipped, and how many finished ones repeat. A
+    reset forwards repeats none. A share group gets new start offsets, and forgets which later records were
+    acknowledged.
 
     Example: ottla groups reset-offsets billing --topic orders --to-datetime 2026-11-01T00:00:00 --execute
     """
@@ -101,20 +106,36 @@ def reset_offsets(
     )
     several = len({move.group_id for move in planned}) > 1
     _show(planned, exported(planned, with_group=several, for_spreadsheets=True), export, json)
-    if execute or export or json:
+    if export or json:
         return
-    if runner.ask_admin(bootstrap, lambda admin: _has_handlers(admin, planned)):
-        echo(HANDLERS_NOTE, err=True)
+    for line in _effect_lines(planned):
+        echo(line)
+    if execute:
+        return
+    if any(move.effect and not move.metadata for move in planned):
+        echo(REPLAY_NOTE, err=True)
     if not dry_run:
         echo("no offset was changed: add --execute to apply the plan", err=True)
 
 
-async def _has_handlers(admin: Admin, planned: list[Any]) -> bool:
-    """Return whether a group has a retry log for one of the topics that are reset."""
-    from ottla.retries.topic_names import retry_log
-
-    topics = {topic.name for topic in await admin.topics()}
-    return any(retry_log(move.group_id, move.topic_partition.topic) in topics for move in planned)
+def _effect_lines(planned: list[Move]) -> Iterator[str]:
+    effects = defaultdict[str, list[ResetEffect]](list)
+    for move in planned:
+        if move.effect is not None:
+            effects[move.group_id].append(move.effect)
+    for group, parts in effects.items():
+        skipped = counted(sum(part.skipped for part in parts), "unfinished job")
+        repeated = counted(sum(part.repeated for part in parts), "finished job")
+        if any(part.retries is None for part in parts):
+            yield (
+                f"Group {group} skips up to {skipped}, and repeats up to {repeated}. Its retries are not skipped, and "
+                "their number is unknown: a retry log cannot be read."
+            )
+            continue
+        retries = sum(part.retries or 0 for part in parts)
+        end = f": `{command_line('ottla retries give-up {}', group)}` ends them" if retries else ""
+        remain = counted(retries, "retry remains", "retries remain")
+        yield f"Group {group} skips {skipped}, and repeats {repeated}. {remain}{end}."
 
 
 class RequestedReset(NamedTuple):
@@ -189,12 +210,10 @@ async def moves(bootstrap: str, request: RequestedReset) -> list[Any]:
             await require_inactive(admin, name)
             offsets = None if request.file is None else files.get(name, {})
             target = ResetTarget(request.scenario, request.topics, request.number, request.time_ms, offsets)
-            planned += await plan_reset(admin, name, target)
+            planned += await plan_reset(admin, bootstrap, name, target)
         if request.execute:
             for name in chosen:
-                after = {move.topic_partition: move.after for move in planned if move.group_id == name}
-                if after:
-                    await admin.alter_group_offsets(name, after)
+                await commit_reset(admin, name, [move for move in planned if move.group_id == name])
         return planned
 
 
@@ -223,6 +242,7 @@ def _show(planned: list[Any], csv: str, export: bool, json: bool) -> None:
                     "before": move.before if move.before >= 0 else None,
                     "after": move.after,
                     "note": move.note,
+                    **(move.effect._asdict() if move.effect else {}),
                 }
                 for move in planned
             ]

@@ -60,6 +60,7 @@ class QueueDescription(NamedTuple):
     dead_letters: int | None = None
     jobs: tuple[JobDescription, ...] = ()
     """The oldest of those in progress."""
+    may_have_more_dead_letters: bool = False
 
 
 class PartitionDescription(NamedTuple):
@@ -91,6 +92,8 @@ class PartitionDescription(NamedTuple):
     """The lag as the cluster has measured it together with `queue`."""
     given_up: tuple[int, ...] = ()
     """The latest offsets that a share group has given up at its delivery limit."""
+    is_stuck: bool = False
+    """As the cluster has judged it, by the rule of its metrics and its console."""
 
     @property
     def offset_lag(self) -> int | None:

@@ -9,7 +9,7 @@ from ottla.common.wording import counted
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance")
 NAMES_SHOWN = 3
-OLD_COMMIT_MS = 60_000
+OLD_COMMIT_MS = 30_000
 COMMITS_EVERY_S = 5
 """The default auto.commit.interval.ms of Kafka clients. A shorter measurement may see no commit of an active member."""
 
@@ -180,7 +180,7 @@ def _retrying(group: GroupDescription) -> Iterable[str]:
 def _dead_letters(group: GroupDescription) -> Iterable[str]:
     if group.queue is not None and (count := group.queue.dead_letters):
         yield (
-            f"The group has {counted(count, 'dead letter')}: "
+            f"The group has {'at least ' * group.queue.may_have_more_dead_letters}{counted(count, 'dead letter')}: "
             f"`{command_line('ottla dead-letters list {}', group.group_id)}` says why."
         )
 
@@ -293,19 +293,17 @@ def progress_findings(group: GroupDescription, earlier: GroupDescription | None)
     behind = [partition for partition in group.partitions if partition.is_waited_for and partition.waits_for is None]
     if group.state != "Stable" or not behind:
         return
-    stuck = [partition for partition in behind if partition.member is not None]
+    stuck = [partition for partition in behind if partition.is_stuck]
     if earlier is not None and group.now_ms > earlier.now_ms:
-        before = {partition.topic_partition: partition.committed for partition in earlier.partitions}
-        stuck = [partition for partition in stuck if before.get(partition.topic_partition) == partition.committed]
-    old = [partition for partition in stuck if 0 <= partition.committed_ms <= group.now_ms - OLD_COMMIT_MS]
-    if earlier is not None and group.now_ms > earlier.now_ms:
-        yield from _rates(group, earlier, is_explained=bool(old))
-    if old:
-        worst = min(old, key=lambda partition: partition.committed_ms)
-        label = f" of {_name(worst.topic_partition)}" if len(old) > 1 else ""
+        yield from _rates(group, earlier, is_explained=bool(stuck))
+    if stuck:
+        worst = min(stuck, key=lambda partition: partition.committed_ms)
+        is_old = 0 <= worst.committed_ms <= group.now_ms - OLD_COMMIT_MS
+        since = f"the last commit is {_span(group.now_ms - worst.committed_ms)} old"
+        label = f" of {_name(worst.topic_partition)}" if len(stuck) > 1 else ""
         yield (
-            f"{_named(old)}: the last commit is {_span(group.now_ms - worst.committed_ms)} old although records are "
-            f"waiting: {_member_text(worst)} is stuck at offset {worst.committed}{label}, paused, or slow."
+            f"{_named(stuck)}: {since if is_old else 'the commits do not advance'} although records are waiting: "
+            f"{_member_text(worst)} is stuck at offset {worst.committed}{label}, paused, or slow."
         )
 
 
@@ -413,8 +411,8 @@ def _span(milliseconds: int) -> str:
 
 
 def _member_text(partition: PartitionDescription) -> str:
-    assert partition.member is not None
-    member = partition.member
+    if (member := partition.member) is None:
+        return "the group"
     return f"member {member.instance_id or member.member_id} at {member.host.lstrip('/')}"
 
 

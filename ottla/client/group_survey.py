@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from ottla.client.admin import Admin
 from ottla.client.consumer_protocol import decode_assignment, read_partitions
-from ottla.client.errors import suppress_codes
+from ottla.client.errors import DENIALS, suppress_codes
 from ottla.client.group_description import (
     SHARE,
     GroupDescription,
@@ -17,8 +17,8 @@ from ottla.client.group_description import (
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
-from ottla.retries.core import retry_summary
-from ottla.retries.core.finished_offsets import is_reset
+from ottla.retries import topic_names
+from ottla.retries.core import resets, retry_summary
 from ottla.retries.core.partition_work import finished_count
 from ottla.retries.core.queue_figures import QueueFigures
 from ottla.v1 import admin_pb2, groups_pb2
@@ -55,14 +55,37 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupDescription:
         epoch=described.group_epoch if described.type == KIP_848 else -1,
         assignment_epoch=described.assignment_epoch if described.type == KIP_848 else -1,
     )
-    if group.is_share or is_queue(committed):
-        return _with_queue(group, await admin.describe_queue(group_id))
-    return group
+    has_jobs = group.is_share or await is_queue(admin, group_id, committed, has_members=bool(members))
+    if not (has_jobs or (members and group.lag)):
+        return group
+    queue = await admin.describe_queue(group_id)
+    stuck = {(each.topic, each.partition) for each in queue.partitions if each.stuck}
+    group = group._replace(
+        partitions=tuple(at._replace(is_stuck=at.topic_partition in stuck) for at in group.partitions)
+    )
+    return _with_queue(group, queue) if has_jobs else group
 
 
-def is_queue(committed: Mapping[TopicPartition, OffsetAndMetadata | None]) -> bool:
-    """Return whether a group's commits come from Consume, Pull or handlers."""
-    return any(not is_reset(position.offset, position.metadata) for position in committed.values() if position)
+async def is_queue(
+    admin: Admin, group_id: str, committed: Mapping[TopicPartition, OffsetAndMetadata | None], *, has_members: bool
+) -> bool:
+    """Return whether a group uses Consume, Pull or handlers. After a replay, only its retry logs show that."""
+    if any(resets.continued(at.offset, at.metadata) is not None for at in committed.values() if at):
+        return True
+    return not has_members and bool(await retry_logs(admin, group_id, committed))
+
+
+async def retry_logs(
+    admin: Admin, group_id: str, sources: Collection[TopicPartition]
+) -> dict[TopicPartition, tuple[TopicPartition, int]]:
+    """Return the retry log of each partition with its leader, if there is one that the caller may describe."""
+    logs = {}
+    for topic in sorted({source.topic for source in sources}):
+        with suppress_codes(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, *DENIALS):
+            (log,) = await admin.topics([topic_names.retry_log(group_id, topic)])
+            for each in log.partitions:
+                logs[TopicPartition(topic, each.partition)] = TopicPartition(log.name, each.partition), each.leader_id
+    return {source: logs[source] for source in sources if source in logs}
 
 
 def _with_queue(group: GroupDescription, queue: groups_pb2.DescribeQueueResponse) -> GroupDescription:
@@ -91,8 +114,8 @@ def _with_queue(group: GroupDescription, queue: groups_pb2.DescribeQueueResponse
         for job in queue.jobs
     )
     dead_letters = queue.dead_letters if queue.HasField("dead_letters") else None
-    described = None if group.is_share else QueueDescription(_figures(queue.figures), dead_letters, jobs)
-    return group._replace(partitions=tuple(positions), queue=described)
+    described = QueueDescription(_figures(queue.figures), dead_letters, jobs, queue.may_have_more_dead_letters)
+    return group._replace(partitions=tuple(positions), queue=None if group.is_share else described)
 
 
 def _figures(figures: groups_pb2.QueueFigures) -> QueueFigures:
@@ -141,7 +164,9 @@ async def partitions(
 
 
 def _complete_count(position: OffsetAndMetadata) -> int:
-    return position.complete_count or finished_count(position.offset, position.metadata)
+    return position.complete_count or finished_count(
+        position.offset, resets.continued(position.offset, position.metadata) or ""
+    )
 
 
 async def _with_transactions(

@@ -3,7 +3,7 @@
 import csv
 import io
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from enum import Enum
 from typing import NamedTuple
@@ -11,7 +11,9 @@ from typing import NamedTuple
 from ottla.client.errors import ClientError
 from ottla.client.records import TopicPartition
 from ottla.common.spreadsheets import as_cell, from_cell
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode
+from ottla.retries.core import resets
 
 _DURATION = re.compile(
     r"P(?:(?P<days>\d+)D)?(?:T(?:(?P<hours>\d+)H)?(?:(?P<minutes>\d+)M)?(?:(?P<seconds>\d+(?:\.\d+)?)S)?)?"
@@ -47,6 +49,10 @@ class Move(NamedTuple):
     after: int
     note: str = ""
     """Why the result differs from the request, or ""."""
+    metadata: str = ""
+    """It is committed with `after`. A queue without it runs all jobs from there on, also the finished ones."""
+    effect: resets.ResetEffect | None = None
+    """Only in a queue."""
 
 
 class Known(NamedTuple):
@@ -58,6 +64,12 @@ class Known(NamedTuple):
     end: int
     by_time: int = -1
     """The first offset at or after the requested time; -1 if there is none."""
+    metadata: str = ""
+    is_queue: bool = False
+    retries: Sequence[int] | None = ()
+    """The offsets of the jobs in the retry log; None if it cannot be read."""
+    acknowledged: int = 0
+    """In a share group, the finished records after `committed`."""
 
 
 def planned(
@@ -67,9 +79,14 @@ def planned(
     *,
     number: int = 0,
     offsets: Mapping[TopicPartition, int] | None = None,
+    replayed: Collection[TopicPartition] = (),
 ) -> list[Move]:
-    """Plan a reset. `number`: the offset, or the shift; `offsets`: those of the file. Raises ClientError if a partition
-    has no offset to shift.
+    """Plan a reset. Raises ClientError if a partition has no offset to shift.
+
+    Args:
+        number: The offset, or the shift.
+        offsets: Those of the file.
+        replayed: The partitions in which a queue repeats its finished jobs even if the offset does not go back.
     """
     moves = []
     for topic_partition in sorted(known):
@@ -95,8 +112,30 @@ def planned(
             case Scenario.FILE:
                 assert offsets is not None
                 after = offsets[topic_partition]
-        moves.append(_clamp_to_log(Move(group_id, topic_partition, position.committed, after), position))
+        move = _clamp_to_log(Move(group_id, topic_partition, position.committed, after), position)
+        # Whoever names the very place where a queue is wants its jobs from there on again.
+        names_its_place = move.after == move.before and scenario in (Scenario.OFFSET, Scenario.TIME)
+        replays = names_its_place or scenario is Scenario.EARLIEST or topic_partition in replayed
+        moves.append(_with_effect(move, position, replays=replays or min(after, move.after) < move.before))
     return moves
+
+
+def _with_effect(move: Move, known: Known, *, replays: bool) -> Move:
+    if known.acknowledged and move.after < known.end:
+        again = f"up to {counted(known.acknowledged, 'record')} acknowledged after the old offset will run again"
+        return _with_note(move, again)
+    if not known.is_queue or known.committed < 0:
+        return move
+    committed = known.committed, known.metadata
+    after, metadata = (move.after, "") if replays else resets.skip_to(committed, move.after)
+    if after > move.after:
+        move = _with_note(move, f"the jobs from {move.after} on are finished; using {after}")
+    effect = resets.effect(committed, (after, metadata), range(known.start, known.end), known.retries)
+    return move._replace(after=after, metadata=metadata, effect=effect)
+
+
+def _with_note(move: Move, note: str) -> Move:
+    return move._replace(note=f"{move.note}; {note}" if move.note else note)
 
 
 def _clamp_to_log(move: Move, known: Known) -> Move:

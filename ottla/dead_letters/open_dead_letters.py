@@ -52,7 +52,7 @@ class OpenDeadLetters:
         since_ms = 0 if since is None else int(since.timestamp() * 1000)
         return [
             entry
-            for entry in await self._entries()
+            for entry in await self._entries(None if status == DeadLetterStatus.WAITING else 0)
             if topic in (None, entry.origin.topic, entry.source.topic)
             and key_bytes in (None, entry.key)
             and status in (None, entry.status)
@@ -69,7 +69,9 @@ class OpenDeadLetters:
         Raises:
             DeadLetterNotFoundError: It does not exist.
         """
-        await self._entries()
+        await self._entries(None)
+        if self._redriver.index.entry(number) is None:
+            await self._entries(number)
         entry = self._redriver.index.entry(number)
         if entry is None:
             raise DeadLetterNotFoundError(
@@ -132,9 +134,9 @@ class OpenDeadLetters:
         """
         return await self._redriver.discard(_numbers(dead_letters), progress or _ignored)
 
-    async def _entries(self) -> Iterable[DeadLetterEntry]:
+    async def _entries(self, first: int | None) -> Iterable[DeadLetterEntry]:
         try:
-            return (await self._redriver.read_on()).entries()
+            return (await self._redriver.read_on(first)).entries()
         except BrokerError as error:
             if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise

@@ -11,9 +11,10 @@ from ottla.errors import ErrorCode
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_index import DeadLetterEntry, DeadLetterIndex, DeadLetterStatus
 from ottla.retries.core.dead_letter_records import DeadLetterVerdict, read
+from ottla.retries.core.open_numbers import longer_piece
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
-from ottla.retries.dead_letter_topic import DeadLetterTopic
-from ottla.retries.ports import Logs
+from ottla.retries.dead_letter_topic import ABOUT_MAX, DeadLetterTopic, read_older
+from ottla.retries.ports import Logs, RecordGoneError
 
 Progress = Callable[[int], None]
 """Called with the number of dead letters that were just processed."""
@@ -31,14 +32,40 @@ class Redriver:
         self.index = DeadLetterIndex()
         """The dead letters as of the last read."""
 
-    async def read_on(self) -> DeadLetterIndex:
-        """Read the new records of the dead-letter topic, and return the index of all dead letters."""
-        at = self.index.read_to or await self._logs.start(self._topic.topic, 0)
-        while records := await self._logs.read(self._topic.topic, 0, at):
+    async def read_on(self, first: int | None = None) -> DeadLetterIndex:
+        """Read the new records of the dead-letter topic, and return an index that has all open dead letters.
+
+        first: It also has the redriven and discarded ones from this number on.
+        """
+        while True:
+            try:
+                await self._read_on(first)
+            except RecordGoneError:
+                # A retention or a trim has deleted what was to be read.
+                self.index = DeadLetterIndex()
+            else:
+                return self.index
+
+    async def _read_on(self, first: int | None) -> None:
+        topic = self._topic.topic
+        if self.index.read_to and self.index.open.is_whole and (first is None or first >= self.index.open.first):
+            await self._read_to_end()
+        else:
+            start, end = await self._logs.start(topic, 0), await self._logs.end(topic, 0)
+            piece = longer_piece(start, end, end)
+            piece = piece if first is None else max(start, min(first, piece))
+            while True:
+                self.index = DeadLetterIndex(start, piece)
+                await self._read_to_end()
+                if self.index.open.is_whole:
+                    break
+                piece = longer_piece(start, end, piece)
+        await read_older(self._logs, topic, self.index, self.index.missing())
+
+    async def _read_to_end(self) -> None:
+        while records := await self._logs.read(self._topic.topic, 0, self.index.read_to):
             for record in records:
                 self.index.read(record.offset, read(*record))
-            at = records[-1].offset + 1
-        return self.index
 
     async def redrive(self, numbers: Iterable[int], progress: Progress) -> int:
         """Redrive dead letters. Those of one key are handled in their order, and the key waits for them. Returns how
@@ -51,13 +78,14 @@ class Redriver:
         return await self._decide(numbers, DeadLetterVerdict.DISCARDED, progress)
 
     async def _decide(self, numbers: Iterable[int], verdict: DeadLetterVerdict, progress: Progress) -> int:
-        if not self.index.read_to:
+        numbers = sorted(set(numbers))
+        if not self.index.open.is_whole or max(numbers, default=0) >= self.index.read_to:
             await self.read_on()
         # If the later records of a key also went to the dead letters, those after this offset are redriven without
         # being named.
         self._looked_to = self.index.read_to
         by_partition: defaultdict[TopicPartition, list[int]] = defaultdict(list)
-        for number in sorted(set(numbers)):
+        for number in numbers:
             entry = self.index.entry(number)
             if entry is not None:
                 by_partition[TopicPartition(*entry.source[:2])].append(number)
@@ -102,8 +130,16 @@ class Redriver:
         count = await view.write(redrives) if redrives else 0
         written = [entry.number for group in groups[:count] for entry in group]
         if written:
-            await self._topic.decide(verdict, written)
+            await self._record(verdict, written)
         return len(written), [entry.number for group in groups[count:] for entry in group]
+
+    async def _record(self, verdict: DeadLetterVerdict, numbers: Sequence[int]) -> None:
+        """Write a decision. Its last record has a checkpoint if one is due, which must know all earlier records."""
+        earlier, last = numbers[:-ABOUT_MAX], numbers[-ABOUT_MAX:]
+        if earlier:
+            await self._topic.decide(verdict, earlier)
+            await self.read_on()
+        await self._topic.decide(verdict, last, self.index.open.checkpoint(last))
 
     def _redrive(self, entries: Sequence[DeadLetterEntry], verdict: DeadLetterVerdict) -> Redrive:
         if verdict is DeadLetterVerdict.DISCARDED:

@@ -1,11 +1,13 @@
 """The topic of a group's dead letters."""
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from typing import NamedTuple
 
 from ottla.records.record import Record
 from ottla.retries import topic_names
+from ottla.retries.core.dead_letter_index import DeadLetterIndex
 from ottla.retries.core.dead_letter_records import (
+    CHECKPOINT,
     DeadLetterDecision,
     DeadLetterRecord,
     DeadLetterVerdict,
@@ -21,6 +23,8 @@ from ottla.retries.record_lookup import CacheBudget, RecordLookup
 
 ABOUT_MAX = 10_000
 """The maximum number of dead letters that one record decides about."""
+SINGLE_READ_BYTES = 32 << 10
+"""Old dead letters that are still open often lie far apart."""
 
 
 class SourcePartition(NamedTuple):
@@ -61,10 +65,15 @@ class DeadLetterTopic:
         headers = dead_letter_headers(record.headers, source.origin(record, topic_id), reason)
         return await self._logs.send(self.topic, 0, NewRecord(record.key, record.value, headers))
 
-    async def decide(self, verdict: DeadLetterVerdict, about: Sequence[int]) -> None:
-        """Write a decision about dead letters; returns when all in-sync replicas have it."""
+    async def decide(self, verdict: DeadLetterVerdict, about: Sequence[int], checkpoint: str = "") -> None:
+        """Write a decision about dead letters; returns when all in-sync replicas have it.
+
+        A checkpoint needs a decision that fits into one record.
+        """
+        assert not checkpoint or len(about) <= ABOUT_MAX
         for start in range(0, len(about), ABOUT_MAX):
             headers = decision_headers(verdict, about[start : start + ABOUT_MAX])
+            headers += [(CHECKPOINT, checkpoint.encode())] if checkpoint else []
             stored = await self._logs.send(self.topic, 0, NewRecord(None, None, headers))
             await stored
 
@@ -101,6 +110,22 @@ class DeadLetterTopic:
                     number = decoded.number
                     undecided[number] = RedrivenRecord(decoded.source.offset, number, number)
         return list(undecided.values()), at
+
+
+async def read_older(logs: Logs, topic: str, index: DeadLetterIndex, numbers: Iterable[int]) -> None:
+    """Add some of its `missing` dead letters to an index. Raises RecordGoneError."""
+    fetched: dict[int, Record] = {}
+    for number in numbers:
+        if number not in fetched:
+            fetched = {record.offset: record for record in await logs.read(topic, 0, number, SINGLE_READ_BYTES)}
+        record, edit = read(*fetched[number]) if number in fetched else None, None
+        if (at := index.open.edits.get(number)) is not None:
+            edit = next((read(*each) for each in await logs.read(topic, 0, at, 1) if each.offset == at), None)
+        index.add_older(
+            number,
+            record if isinstance(record, DeadLetterRecord) else None,
+            edit if isinstance(edit, DeadLetterDecision) else None,
+        )
 
 
 def _apply(decision: DeadLetterDecision, undecided: dict[int, RedrivenRecord]) -> None:

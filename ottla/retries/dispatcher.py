@@ -34,6 +34,7 @@ from ottla.records.placeholders import placeholder_reason
 from ottla.records.record import Record
 from ottla.retries.action_writer import ActionWriter, ClaimedPartition, read_copy
 from ottla.retries.buffered_records import BufferedRecords
+from ottla.retries.core import resets
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.attempts import STORE_OUTAGE, Attempts
 from ottla.retries.core.dead_letter_records import EXPIRED, FailureReason
@@ -143,7 +144,7 @@ class Dispatcher:
             retry_state = await self._retry_log.claim(position[0], member, topic_id, retry_log_id)
             await self._give_up_orphans(retry_state.orphans.values())
             if is_reset(*position):
-                await self._begin_replay(retry_state, position[0])
+                position = await self._follow_reset(retry_state, *position)
         except BaseException:
             # The next claim in this process must read the log from its start, not from where this one has stopped.
             self._retry_log.close()
@@ -167,21 +168,25 @@ class Dispatcher:
         if self._engine.waiting:
             log.info("%s: %d records wait in the retry log", self.source, self._engine.waiting)
 
-    async def _begin_replay(self, retry_state: RetryLogState, offset: int) -> None:
-        """Make the retry log forget the records that the group reads again from this offset. Raises FencedError."""
+    async def _follow_reset(self, retry_state: RetryLogState, offset: int, metadata: str) -> tuple[int, str]:
+        """Make the retry log forget what the group reads again, and return the new commit. Raises FencedError."""
+        kept = resets.continued(offset, metadata)
+        is_replay = kept is None and retry_state.last_offset >= offset
         # An early release committed no metadata if it had none, which looks like a reset. Its closed keys stay closed.
-        if retry_state.last_offset >= offset or (retry_state.closed and retry_state.previous_named_group):
+        if is_replay or (retry_state.closed and retry_state.previous_named_group):
             source, replayed = RecordLookup(self._logs, self.source.topic, self.source.partition), []
             for waiting in retry_state.waiting():
                 # A record that retention or compaction has deleted keeps waiting: its copy is the only one.
                 with suppress(RecordGoneError):
-                    if waiting.offset >= offset:
+                    if is_replay and waiting.offset >= offset:
                         replayed.append((await source.record(waiting.offset)).offset)
             await self._retry_log.reset(retry_state, replayed)
             log.info("%s was reset to %d: %d pending retries are read again", self.source, offset, len(replayed))
         # Without this commit, the next owner would see a reset again, and forget the attempts from now on.
-        if not await self._positions.commit((offset, encode(offset, ()))):
+        position = offset, kept or encode(offset, ())
+        if not await self._positions.commit(position):
             raise FencedError(f"{self.source} may belong to another member: the group has not accepted a commit")
+        return position
 
     async def _give_up_orphans(self, orphans: Iterable[RetryingRecord]) -> None:
         for orphan in orphans:

@@ -1005,7 +1005,7 @@ class QueueFigures(_message.Message):
     in_progress: _builtins.int
     """Jobs that a worker has."""
     retries: _builtins.int
-    """Jobs that have failed and whose next delivery is not due yet, and those behind them in the retry log."""
+    """Jobs that have failed and whose next delivery is not due yet."""
     oldest_job_age_ms: _builtins.int
     """The time since the oldest unfinished job was published; 0 if there is none. It can be too low if retention has
     deleted the original of a retry, or if the record is only in the object store.
@@ -1050,10 +1050,15 @@ class QueuePartition(_message.Message):
     LAG_FIELD_NUMBER: _builtins.int
     FIGURES_FIELD_NUMBER: _builtins.int
     GIVEN_UP_OFFSETS_FIELD_NUMBER: _builtins.int
+    STUCK_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     lag: _builtins.int
     """The unfinished records, without those in the retry log. Absent if it is unknown."""
+    stuck: _builtins.bool
+    """For any kind of group: its members have left a record waiting for 30 s, and have finished none. No open
+    transaction explains that, and no job's deadline will end it.
+    """
     @_builtins.property
     def figures(self) -> Global___QueueFigures: ...
     @_builtins.property
@@ -1068,10 +1073,11 @@ class QueuePartition(_message.Message):
         lag: _builtins.int | None = ...,
         figures: Global___QueueFigures | None = ...,
         given_up_offsets: _abc.Iterable[_builtins.int] | None = ...,
+        stuck: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "lag", b"lag"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "given_up_offsets", b"given_up_offsets", "lag", b"lag", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "given_up_offsets", b"given_up_offsets", "lag", b"lag", "partition", b"partition", "stuck", b"stuck", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag: _TypeAlias = _typing.Literal["lag"]  # noqa: Y015
     _WhichOneofArgType__lag: _TypeAlias = _typing.Literal["_lag", b"_lag"]  # noqa: Y015
@@ -1141,12 +1147,13 @@ class DescribeQueueResponse(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     JOBS_FIELD_NUMBER: _builtins.int
     PULL_MEMBER_LEAVES_IN_MS_FIELD_NUMBER: _builtins.int
+    MAY_HAVE_MORE_DEAD_LETTERS_FIELD_NUMBER: _builtins.int
     dead_letters: _builtins.int
-    """The dead letters that wait for a decision. Absent if unknown, or if the client may not describe their topic.
-    It is unknown if that topic spans more than 200,000 offsets.
-    """
+    """The dead letters that wait for a decision. Absent if unknown, or if the client may not describe their topic."""
     pull_member_leaves_in_ms: _builtins.int
     """When the member that serves Pull leaves the group unless a worker calls again. Absent while a pull waits."""
+    may_have_more_dead_letters: _builtins.bool
+    """`dead_letters` is a lower bound: there are very many, or the node is still counting them."""
     @_builtins.property
     def figures(self) -> Global___QueueFigures:
         """Absent if the group is not known to use Consume, Pull or handlers."""
@@ -1165,10 +1172,11 @@ class DescribeQueueResponse(_message.Message):
         partitions: _abc.Iterable[Global___QueuePartition] | None = ...,
         jobs: _abc.Iterable[Global___JobInProgress] | None = ...,
         pull_member_leaves_in_ms: _builtins.int | None = ...,
+        may_have_more_dead_letters: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_dead_letters", b"_dead_letters", "_pull_member_leaves_in_ms", b"_pull_member_leaves_in_ms", "dead_letters", b"dead_letters", "figures", b"figures", "pull_member_leaves_in_ms", b"pull_member_leaves_in_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dead_letters", b"_dead_letters", "_pull_member_leaves_in_ms", b"_pull_member_leaves_in_ms", "dead_letters", b"dead_letters", "figures", b"figures", "jobs", b"jobs", "partitions", b"partitions", "pull_member_leaves_in_ms", b"pull_member_leaves_in_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dead_letters", b"_dead_letters", "_pull_member_leaves_in_ms", b"_pull_member_leaves_in_ms", "dead_letters", b"dead_letters", "figures", b"figures", "jobs", b"jobs", "may_have_more_dead_letters", b"may_have_more_dead_letters", "partitions", b"partitions", "pull_member_leaves_in_ms", b"pull_member_leaves_in_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__dead_letters: _TypeAlias = _typing.Literal["dead_letters"]  # noqa: Y015
     _WhichOneofArgType__dead_letters: _TypeAlias = _typing.Literal["_dead_letters", b"_dead_letters"]  # noqa: Y015

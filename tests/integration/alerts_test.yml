@@ -30,6 +30,7 @@ tests:
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "0x30"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "0x30"}
+      - {series: 'ottla_consumergroup_stuck{consumergroup="g"}', values: "0x22 1x2 0x6"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x10 0x20"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="long-job"}', values: "700+60x30"}
       - {series: 'ottla_consumergroup_ready{consumergroup="long-job"}', values: "0x30"}
@@ -68,6 +69,7 @@ tests:
       - {series: 'ottla_broker_degraded{instance="a",broker="2",reason="slow_disk"}', values: "1x30"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3600x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "1x30"}
+      - {series: 'ottla_consumergroup_stuck{consumergroup="g"}', values: "1x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x30"}
       - {series: 'ottla_consumergroup_ready{consumergroup="g"}', values: "5x30"}
       - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="g"}', values: "4000x30"}
@@ -110,6 +112,7 @@ tests:
           - {labels: '{alertname="OttlaDiskFillsUp"}', value: 1}
           - {labels: '{alertname="OttlaBrokerIsDegraded"}', value: 1}
           - {labels: '{alertname="OttlaClockIsWrong"}', value: 1}
+          - {labels: '{alertname="OttlaGroupIsStuck"}', value: 1}
           - {labels: '{alertname="OttlaGroupIsBehind"}', value: 1}
           - {labels: '{alertname="OttlaDeliveryLimitReached"}', value: 1}
           - {labels: '{alertname="OttlaHandlersFail"}', value: 1}

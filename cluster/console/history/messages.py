@@ -46,6 +46,7 @@ class TopicState(Struct, frozen=True, array_like=True, gc=False):
     """How many dead letters wait, if the node has counted them."""
     grows_without_limit: bool = False
     """Whether it fills the node's disk for lack of a retention."""
+    may_have_more_dead_letters: bool = False
 
 
 class FollowerLag(Struct):

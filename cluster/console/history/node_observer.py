@@ -37,7 +37,7 @@ class NodeObserver:
         self.node = node
         self.nodes = rpc.register(ASK_STATE, self)
         """Sends requests to any node."""
-        self._sampler = NodeSampler(node)
+        self._sampler = node.reporter.history = NodeSampler(node)
         self._reporter = StateReporter(node, self._sampler)
         self._reporting = asyncio.Lock()
         self._tasks: asyncio.TaskGroup | None = None

@@ -128,6 +128,14 @@ class NodeSampler:
             return self.store.sample_at(key, at_s)
         return self._recent.sample_at(at_s) or self._coarse.sample_at(at_s)
 
+    def progress_at(self, topic: str, group: str, at_s: int) -> list[float]:
+        """Return a group's earlier progress by partition."""
+        return self.sample_at(SeriesKey("offsets", topic, group), at_s)
+
+    def high_watermarks_at(self, topic: str, at_s: int) -> list[float]:
+        """Return a topic's earlier high watermarks by partition."""
+        return self.sample_at(SeriesKey("topic", topic), at_s)[TopicColumn.HIGH_WATERMARKS :]
+
     def _read_disk_used(self) -> float:
         try:
             return 1 - self._node.disk.free_bytes() / max(self._node.disk.total_bytes(), 1)

@@ -12,9 +12,10 @@ from ottla.cluster.console.history.messages import (
     TrafficRates,
 )
 from ottla.cluster.console.history.observed_node import ObservedNode
-from ottla.cluster.console.history.sampler import NODE, TRAFFIC, NodeColumn, NodeSampler, TopicColumn, read_traffic
+from ottla.cluster.console.history.sampler import NODE, TRAFFIC, NodeColumn, NodeSampler, read_traffic
 from ottla.cluster.console.history.series import SeriesKey
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.dead_letter_counts import WaitingCount
 from ottla.cluster.metrics.process import ProcessFacts, process_facts
 from ottla.cluster.metrics.reports import offset_in
 from ottla.cluster.replication.partition import Partition
@@ -53,19 +54,18 @@ class StateReporter:
         dead_letters = await self._node.reporter.dead_letters.count_waiting(DEAD_LETTER_READS)
         # Offsets first: a lag is then too large by the records of a moment, and never negative.
         loaded = sum(shard.is_loaded for shard in self._node.coordinators.shards())
-        groups, left_out, share_positions, hosted = await self._node.reporter.collect_groups(
-            lambda topic, group: self._sampler.sample_at(SeriesKey("offsets", topic, group), before_s)
-        )
+        groups, left_out, share_positions, hosted = await self._node.reporter.collect_groups(before_s)
         followers: dict[int, FollowerLag] = {}
         topics, logs_bytes = {}, 0
         async for topic, partitions in in_slices(by_topic.items(), 20):
-            before = self._sampler.sample_at(SeriesKey("topic", topic), before_s)[TopicColumn.HIGH_WATERMARKS :]
+            before = self._sampler.high_watermarks_at(topic, before_s)
             replicas = {
                 partition.identity.partition: self._replica(partition, before, followers)
                 async for partition in in_slices(partitions, 40)
             }
             grows = bool(partitions) and grows_without_limit(topic, partitions[0].log.config)
-            topics[topic] = TopicState(replicas, self._rates(topic), dead_letters.get(topic), grows)
+            dead = dead_letters.get(topic, WaitingCount())
+            topics[topic] = TopicState(replicas, self._rates(topic), dead.total, grows, dead.is_lower_bound)
             logs_bytes += sum(replica.size_bytes for replica in replicas.values())
         status, step_s = await self._status(logs_bytes, lost_logs), self._sampler.store.coarsest_step_s
         return NodeState(

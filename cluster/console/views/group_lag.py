@@ -1,13 +1,13 @@
 """Computes the lag of a group, its trend, and whether the group is stuck. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupSummary, LagTrend
 from ottla.cluster.metrics.cluster_facts import total_lag
-from ottla.cluster.metrics.positions import PositionState, group_figures, measure
-from ottla.cluster.replication.next_record import NextRecord
+from ottla.cluster.metrics.dead_letter_counts import WaitingCount
+from ottla.cluster.metrics.positions import PositionState, group_figures, is_stuck, measure, waiting_record
 
 STEADY_S = 7
 """Consumers commit every five seconds by default, so a lag varies by the records of this time without any trend."""
@@ -33,24 +33,20 @@ class LagProgress(NamedTuple):
     caught_up_in_s: float | None = None
 
 
-def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag:
-    """Return the lag in one partition."""
+def position_lag(state: SurveyedCluster, position: PositionState, expected: Container[str]) -> PositionLag:
+    """Return the lag in one partition. expected: the group's `expected_topics`."""
     position_key = position.topic, position.partition, position.offset
     leader = state.leader_replica(position.topic, position.partition)
     bounds = None if leader is None else (leader.log_start, leader.high_watermark)
-    lag, lag_s, queue = measure(position, bounds, state.next_records, state.at_ms)
+    lag, lag_s, queue = backlog = measure(position, bounds, state.next_records, state.at_ms)
     if leader is None or lag is None:
         return PositionLag(
             GroupPartitionLag(*position_key, position.committed_ms, None, None, None, False, queue=queue)
         )
-    record = state.next_records.get(position.next_to_read) or NextRecord(position.offset)
     lag_s = None if lag_s is None else round(lag_s, 1)
-    is_unmoved = (
-        lag > 0 and position.progress == position.offset_before and record.offset < leader.high_watermark_before
-    )
-    waits = is_unmoved and (record.is_open or position.is_pending)
-    # A job may take long. That holds nothing up unless others are ready.
-    stuck = is_unmoved and not waits and (queue is None or queue.ready != 0)
+    waiting = waiting_record(position, backlog, state.next_records, leader.high_watermark_before)
+    waits = waiting is not None and (waiting.is_open or position.is_pending)
+    stuck = is_stuck(position, backlog, waiting, expected)
     partition_lag = GroupPartitionLag(
         *position_key, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits, queue
     )
@@ -75,7 +71,7 @@ def group_summary(
     state: SurveyedCluster,
     name: str,
     positions: Sequence[PositionLag],
-    dead_letters: int | None,
+    dead_letters: WaitingCount,
     uncommitted: Mapping[str, int],
 ) -> GroupSummary:
     """Return the figures of a group in some of its partitions.
@@ -108,7 +104,8 @@ def group_summary(
         stuck=any(partition.stuck for partition in lags),
         retries=group.retries if queue is None else queue.retries,
         is_outage=group.is_outage,
-        dead_letters=dead_letters,
+        dead_letters=dead_letters.total,
+        may_have_more_dead_letters=dead_letters.is_lower_bound,
         unknown_lags=unknown,
         waits_for_transaction=any(partition.waits_for_transaction for partition in lags),
         is_share=group.is_share,

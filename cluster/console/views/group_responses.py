@@ -17,8 +17,8 @@ class GroupSummary(Struct, frozen=True):
 
     state: with Kafka's name. lag: records. lag_s: the age of the oldest record that the group has not committed.
     lag_change_per_s, consumed_per_s: records, over the last half minute. caught_up_in_s: None unless the lag falls.
-    stuck: a partition has had lag for that long, and its committed offset has not moved. retries: records that wait
-    for a retry. is_outage: the handlers fail for many keys. dead_letters: those that wait for a decision.
+    stuck: its members have left a record waiting that long, and no job's deadline will end that. retries: records that
+    wait for a retry. is_outage: the handlers fail for many keys. dead_letters: those that wait for a decision.
     unknown_lags: the number of partitions whose lag is unknown, because the leader has not answered, or because the
     group has not committed there. `lag` is then a lower bound, or None instead of 0.
     waits_for_transaction: like `stuck`, but the reason is an open transaction. is_share: it is a share group, and its
@@ -44,6 +44,7 @@ class GroupSummary(Struct, frozen=True):
     waits_for_transaction: bool = False
     is_share: bool = False
     queue: QueueFigures | None = None
+    may_have_more_dead_letters: bool = False
 
 
 class GroupList(Struct, frozen=True):

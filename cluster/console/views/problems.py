@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
+from ottla.cluster.metrics.positions import STUCK_S
 from ottla.common.commands import command_line
 from ottla.common.disk_space import is_filling_up, space_advice
 from ottla.common.hosts import Hosts
@@ -258,9 +259,9 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
             f"`{command_line('ottla retries list {}', name)}` shows the errors.",
             f"/retries?group={in_url}",
         )
-    elif group.stuck and group.members:
-        yield Problem("warning", f"Group {name} is stuck {behind} behind.", why, page)
     elif group.stuck:
+        yield Problem("warning", f"Group {name} is stuck {behind} behind.", why, page)
+    elif not group.members and (group.lag_s or 0) >= STUCK_S and not group.waits_for_transaction:
         yield Problem(
             "notice",
             f"Group {name} has no members and is {behind} behind.",
@@ -275,6 +276,7 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
             "warning", f"Group {name} is {counted(round((group.lag_s or 0) / 60), 'minute')} behind.", why, page
         )
     if group.dead_letters:
-        text = f"Group {name} has {counted(group.dead_letters, 'dead letter')}."
+        at_least = "at least " * group.may_have_more_dead_letters
+        text = f"Group {name} has {at_least}{counted(group.dead_letters, 'dead letter')}."
         advice = f"Redrive or discard them. `{command_line('ottla dead-letters list {}', name)}` shows the errors."
         yield Problem("warning", text, advice, f"/dead-letters?group={in_url}")

@@ -11,7 +11,7 @@ from ottla.cluster.console.history.series import STEPS_S
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.metrics.positions import CommittedPosition, with_hosted_work
+from ottla.cluster.metrics.positions import STUCK_S, CommittedPosition, with_hosted_work
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import join_share_positions
 from ottla.common.concurrency import wait_for_futures
@@ -27,7 +27,7 @@ TIMEOUT_S = 3.0
 FRESH_S = 0.9
 REPLICAS_PER_S = 3000
 """A larger cluster is asked less often, so that open pages take only a small share of the processor."""
-TREND_S = 30
+TREND_S = STUCK_S
 
 
 class _Answer(NamedTuple):

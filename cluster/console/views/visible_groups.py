@@ -9,7 +9,8 @@ from ottla.cluster.console.views.group_lag import group_summary, position_lag
 from ottla.cluster.console.views.group_responses import GroupLagDetail
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.metrics.dead_letter_counts import dead_letters_of
+from ottla.cluster.metrics.dead_letter_counts import WaitingCount, dead_letters_of
+from ottla.cluster.metrics.positions import expected_topics
 from ottla.retries import topic_names
 
 
@@ -30,8 +31,9 @@ async def _groups(state: SurveyedCluster, rights: CallerRights) -> dict[str, Gro
         if not rights.sees_group(name):
             continue
         topics = set(filter(rights.sees_topic, {position.topic for position in group.positions}))
+        expected = expected_topics(group.members, group.subscribed, group.positions)
         lags = [
-            position_lag(state, position)
+            position_lag(state, position, expected)
             async for position in in_slices(group.positions, 40)
             if position.topic in topics
         ]
@@ -57,9 +59,12 @@ async def _count_uncommitted(state: SurveyedCluster, name: str, committed: Conta
     return count
 
 
-def _dead_letters(state: SurveyedCluster, rights: CallerRights, group: str) -> int | None:
-    def reported(node_id: int, topic: str) -> int | None:
+def _dead_letters(state: SurveyedCluster, rights: CallerRights, group: str) -> WaitingCount:
+    def reported(node_id: int, topic: str) -> WaitingCount:
         leader = state.topic_on(node_id, topic)
-        return None if leader is None else leader.dead_letters
+        return (
+            WaitingCount() if leader is None else WaitingCount(leader.dead_letters, leader.may_have_more_dead_letters)
+        )
 
-    return dead_letters_of(group, state.image, reported) if rights.sees_topic(topic_names.dead_letters(group)) else None
+    is_visible = rights.sees_topic(topic_names.dead_letters(group))
+    return dead_letters_of(group, state.image, reported) if is_visible else WaitingCount()

@@ -5,8 +5,8 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from ottla.client.admin import Admin
-from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive
-from ottla.client.offset_reset import Scenario
+from ottla.client.maintenance.group_reset import ResetTarget, commit_reset, plan_reset, require_inactive
+from ottla.client.offset_reset import Move, Scenario
 from ottla.client.records import TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import route
@@ -43,13 +43,22 @@ class OffsetResetGoal(NamedGroup, frozen=True):
 
 
 class PlannedOffset(Struct, frozen=True):
-    """The new offset in one partition. before: the committed offset. note: why the offset differs from the goal."""
+    """The new offset in one partition. before: the committed offset. note: why the offset differs from the goal.
+
+    Only for a queue: replays: it runs all jobs from the offset on again, even if that does not go back. skipped: the
+    unfinished jobs that will never run. repeated: the finished ones that run again. retries: those that keep waiting in
+    the retry log; None if that is unknown, and the other two are upper bounds.
+    """
 
     topic: TopicName
     partition: Int32
     offset: Int64
     before: int | None = None
     note: str = ""
+    replays: bool = False
+    skipped: int | None = None
+    repeated: int | None = None
+    retries: int | None = None
 
 
 class PlannedOffsets(NamedGroup, frozen=True):
@@ -78,24 +87,19 @@ class OffsetOperations:
         value = request.value or 0
         target = ResetTarget(Scenario[request.to.upper()], topics, value, value if request.to == "time" else -1)
         async with Admin(self._bootstrap) as admin:
-            moves = await plan_reset(admin, request.group, target)
-        return PlannedOffsets(
-            request.group,
-            [
-                PlannedOffset(*move.topic_partition, move.after, move.before if move.before >= 0 else None, move.note)
-                for move in moves
-            ],
-        )
+            moves = await plan_reset(admin, self._bootstrap, request.group, target)
+        return PlannedOffsets(request.group, [_planned(move) for move in moves])
 
     @route("POST", "/groups/{group}/offsets")
     async def reset_offsets(self, _caller: Caller, request: PlannedOffsets) -> ChangeResult:
         """Commit the offsets of a plan for a group without members. Each is limited to the range of its log."""
         offsets = {TopicPartition(planned.topic, planned.partition): planned.offset for planned in request.offsets}
+        replayed = {TopicPartition(planned.topic, planned.partition) for planned in request.offsets if planned.replays}
+        target = ResetTarget(Scenario.FILE, {}, offsets=offsets, replayed=replayed)
         async with Admin(self._bootstrap) as admin:
             await require_inactive(admin, request.group)
-            moves = await plan_reset(admin, request.group, ResetTarget(Scenario.FILE, {}, offsets=offsets))
-            if moves:
-                await admin.alter_group_offsets(request.group, {move.topic_partition: move.after for move in moves})
+            moves = await plan_reset(admin, self._bootstrap, request.group, target)
+            await commit_reset(admin, request.group, moves)
         return ChangeResult(len(moves))
 
     @route("DELETE", "/groups/{group}/offsets/{topic}")
@@ -110,3 +114,8 @@ class OffsetOperations:
             outcomes = await admin.delete_group_offsets(request.group, partitions)
         refused = [str(error) for error in outcomes.values() if error is not None]
         return ChangeResult(len(outcomes) - len(refused), refused)
+
+
+def _planned(move: Move) -> PlannedOffset:
+    place = *move.topic_partition, move.after, move.before if move.before >= 0 else None, move.note
+    return PlannedOffset(*place) if move.effect is None else PlannedOffset(*place, not move.metadata, *move.effect)

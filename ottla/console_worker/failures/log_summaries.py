@@ -7,6 +7,8 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -21,12 +23,14 @@ from ottla.records.record import Record
 from ottla.retries.core import dead_letter_records, retry_log_records
 from ottla.retries.core.dead_letter_index import DeadLetterIndex
 from ottla.retries.core.retry_log_state import RetryLogState
+from ottla.retries.dead_letter_topic import read_older
 from ottla.retries.ports import Logs, RecordGoneError
 
 READ_S = 0.5
 """How long one request reads. The next request continues."""
 LOG_RECORDS_MAX = 100_000
 """The maximum number of records in one summary."""
+OLDER_AT_ONCE = 200
 RECORDS_MAX, LOGS_MAX = 200_000, 10_000
 """The limits for the summaries of one kind that the present request does not need."""
 
@@ -52,22 +56,32 @@ class LogSummary(ABC):
                 self._apply_record(record)
                 self.read_to = record.offset + 1
 
+    async def read_older(self, _logs: Logs, _topic: str) -> bool:
+        """Read some of what is needed from before `first`. Returns whether there was something."""
+        return False
+
     @abstractmethod
     def _apply_record(self, record: Record) -> None: ...
 
 
 class DeadLetterLogSummary(LogSummary):
-    """The newest records of a dead-letter topic."""
+    """The newest records of a dead-letter topic, and the open dead letters before them if a checkpoint names them."""
 
     def __init__(self, log_start: int, log_end: int) -> None:
         is_short = log_end - log_start < LOG_RECORDS_MAX
         # A long log leaves room for new records, so that it is rarely read again.
         super().__init__(log_start, log_start if is_short else log_end - LOG_RECORDS_MAX * 4 // 5)
-        self.index = DeadLetterIndex()
+        self.index = DeadLetterIndex(log_start, self.first)
 
     def is_valid_for(self, log_start: int, log_end: int) -> bool:
         """Return False also if the new records do not fit."""
         return super().is_valid_for(log_start, log_end) and log_end - self.first < LOG_RECORDS_MAX
+
+    async def read_older(self, logs: Logs, topic: str) -> bool:
+        """Read the next of the older dead letters that are open."""
+        numbers = list(islice(self.index.missing(), OLDER_AT_ONCE)) if len(self.index) < LOG_RECORDS_MAX else []
+        await read_older(logs, topic, self.index, numbers)
+        return bool(numbers)
 
     def _apply_record(self, record: Record) -> None:
         self.index.read(record.offset, dead_letter_records.read(*record))
@@ -195,3 +209,6 @@ async def _read_topic(
             if not records:
                 break
             summary.add_records(records)
+        with suppress(RecordGoneError):
+            while await summary.read_older(logs, topic_partition.topic) and loop.time() < deadline_s:
+                pass

@@ -20,6 +20,9 @@ PREFIX = "kafka_dlt-"
 DECISION = "ottla-dead-letters-decision"
 ABOUT = "ottla-dead-letters-about"
 """The numbers of dead letters, as text, separated by commas."""
+CHECKPOINT = "ottla-dead-letters-open"
+"""As text with commas: the offset up to which the writer has read, the ranges `START-END` of the numbers that stay
+open, without their ends, and their edits as `NUMBER@OFFSET`. See `open_numbers.py`."""
 READ_FROM = "ottla-dead-letters-read-from"
 """The topic, partition and offset where the group read a record that was a dead letter before, as text."""
 TIMESTAMP = "ottla-dead-letters-timestamp"
@@ -131,6 +134,7 @@ class DeadLetterDecision(NamedTuple):
     headers: tuple[Header, ...]
     decided_ms: int
     timestamp_ms: int = -1
+    checkpoint: str = ""
 
 
 def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason: FailureReason) -> list[Header]:
@@ -180,7 +184,9 @@ def read(
             verdict = DeadLetterVerdict(_text(by_name, DECISION))
             about = tuple(map(int, _text(by_name, ABOUT).split(",")))
             stamp_ms = int(_text(by_name, TIMESTAMP) or -1)
-            return DeadLetterDecision(number, verdict, about, key, value, unescape(headers), timestamp_ms, stamp_ms)
+            times = timestamp_ms, stamp_ms
+            checkpoint = _text(by_name, CHECKPOINT)
+            return DeadLetterDecision(number, verdict, about, key, value, unescape(headers), *times, checkpoint)
         origin = _origin(by_name)
         attempts = int(_text(by_name, f"{PREFIX}attempts") or 0)
         read_from = _read_from(by_name)

@@ -64,7 +64,7 @@ class PartitionWork(Struct, frozen=True, array_like=True, gc=False):
     """The offset of the first unfinished record, also of one in the retry log. It is `offset` at most."""
     in_progress: int | None = None
     retrying: int | None = None
-    """The records whose retry is not due yet, and those behind them in the retry log."""
+    """The records whose retry is not due yet."""
     leased_until_ms: int = 0
     """The last deadline of the leases that the owner has left to the next one."""
     has_owner: bool = True

@@ -92,15 +92,9 @@ class PendingRecords:
         """Return how many records from `note_retry` are not in progress, and wait for a retry that is not due yet."""
         waiting = len(self._retries) - len(self._retries & in_progress)
         if waiting and not self._counted_ms <= now_ms < self._counted_ms + len(self._records) // RECORDS_PER_MS:
-            count, retries = 0, self._retries
-            # The rule of `ready_times`, which would block the loop too long for the most records.
-            for queue in self._queues.values():
-                is_delayed = False
-                for record in queue.records:
-                    if record.offset in retries and record.offset not in in_progress:
-                        is_delayed = is_delayed or record.tries.due_ms > now_ms
-                        count += is_delayed
-            self._counted_ms, self._count = now_ms, count
+            records = self._records
+            self._count = sum(records[offset].tries.due_ms > now_ms for offset in self._retries - in_progress)
+            self._counted_ms = now_ms
         return min(self._count, waiting)
 
     def oldest_retry(self, at_most: int) -> int:

@@ -1,6 +1,6 @@
 """Counts the jobs of a group that uses Consume, Pull or handlers. Every view of a queue gets its figures from here."""
 
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Iterable
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -12,23 +12,14 @@ class QueueFigures(Struct, frozen=True):
     """The jobs of a group or of one of its partitions. Each unfinished job is in one count. None is unknown.
 
     ready: waits for a worker, or for an earlier job of its key. in_progress: a worker has it. retries: it has failed
-    and its next delivery is not due yet, or it waits behind such a job in the retry log. oldest_job_s: the time since
-    the oldest unfinished job was published; 0 if there is none.
+    and its next delivery is not due yet. oldest_job_s: the time since the oldest unfinished job was published;
+    0 if there is none.
     """
 
     ready: int | None = None
     in_progress: int | None = None
     retries: int | None = None
     oldest_job_s: float | None = None
-
-
-def ready_times(jobs: Iterable[tuple[Hashable, int]]) -> Iterator[int]:
-    """Yield until when each job waits for a retry, given its key and its own due time, in the order of the source."""
-    latest_ms: dict[Hashable, int] = {}
-    for key, due_ms in jobs:
-        if due_ms > (ready_ms := latest_ms.get(key, 0)):
-            ready_ms = latest_ms[key] = due_ms
-        yield ready_ms
 
 
 def without_owner(committed: PartitionWork, now_ms: int) -> PartitionWork:
@@ -44,7 +35,9 @@ def with_stored_retries(work: PartitionWork, stored: PartitionWork) -> Partition
     if stored.retrying is None:
         return replace(work, retrying=None)
     oldest = work.offset if stored.oldest is None else min(stored.oldest, work.offset)
-    return replace(work, in_retry_log=stored.in_retry_log, retrying=stored.retrying, oldest=oldest)
+    # A job that the commit has not passed is part of the lag. After a replay, it will start again.
+    in_retry_log = min(stored.in_retry_log, work.offset - oldest + work.passed)
+    return replace(work, in_retry_log=in_retry_log, retrying=min(stored.retrying, in_retry_log), oldest=oldest)
 
 
 def count_jobs(work: PartitionWork, lag: int | None, oldest_job_s: float | None) -> QueueFigures:

@@ -27,6 +27,7 @@ from ottla.cluster.console.views.problems import (
     node_problems,
     replaceable_nodes,
 )
+from ottla.cluster.metrics.dead_letter_counts import WaitingCount
 from ottla.cluster.metrics.positions import CommittedPosition, PositionState
 from ottla.cluster.metrics.reports import GroupState
 from ottla.cluster.replication.next_record import NextRecord
@@ -47,12 +48,12 @@ def summary(
 ) -> GroupSummary:
     """`ends` and `offsets` each hold the value of 30 seconds ago and the current value."""
     topic = TopicImage("t", uuid4(), {0: PartitionRegistration(replicas=(1, 2), isr=(1, 2), leader=leader)})
-    position = PositionState("t", 0, offsets[1], 0, offsets[0], is_pending)
+    position = PositionState("t", 0, offsets[1], is_pending=is_pending).with_earlier_offset(offsets[0], NOW_MS)
     node = NodeState(NodeVitals(), 5, 70, {"t": TopicState({0: ReplicaState(0, 0, ends[1], ends[1], ends[0])})})
     groups = {"g": (1, GroupState("g", "Stable", 1, [position]))}
     records = {CommittedPosition("t", 0, offsets[1]): record or NextRecord(offsets[1], NOW_MS - 45_000)}
     state = SurveyedCluster(NOW_MS, MetadataImage(topics_by_name={"t": topic}), {1: node}, groups, records)
-    return group_summary(state, "g", [position_lag(state, position)], 0, {})
+    return group_summary(state, "g", [position_lag(state, position, ["t"])], WaitingCount(0), {})
 
 
 @pytest.mark.parametrize(
@@ -112,7 +113,7 @@ def test_without_a_controller_all_dead_nodes_are_named_with_their_start_commands
 def test_a_group_without_members_does_not_change_the_health() -> None:
     stuck = summary((50, 50), (10, 10))
     assert texts(group_problems(stuck)) == [("warning", "Group g is stuck 40 records behind.")]
-    stopped = list(group_problems(replace(stuck, members=0)))
+    stopped = list(group_problems(replace(stuck, members=0, stuck=False)))
     assert (len(stopped), health_of(3, stopped).level) == (1, "ok")
 
 

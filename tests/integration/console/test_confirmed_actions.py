@@ -180,6 +180,27 @@ def test_a_truncation_counts_its_records(api, tab):
     assert api.do("POST", "/topics/events/truncate", before_ms=1)["deleted_records"] == 0
 
 
+def test_the_reset_of_a_queue_says_what_it_does_to_the_jobs(api, tab, tmp_path):
+    api.do("POST", "/topics", topic="jobs", partitions=1)
+    fail(api, "jobs", "later", "a")
+    fail(api, "jobs", "", "bc")
+    with running_app(tmp_path, api.cluster, "jobs", "jobs"):
+        api.get_when("/groups/jobs", lambda found: [at["committed_offset"] for at in found["positions"]] == [3])
+    fail(api, "jobs", "", "d")
+    api.get_when("/groups/jobs", lambda found: not found["members"])
+    dialog = open_dialog(visit(tab, api, "/groups/jobs"), "Reset offsets")
+    for goal, effect in (
+        ("earliest", "skips 0 unfinished jobs, repeats 2 finished jobs; 0 retries remain"),
+        ("latest", "skips 1 unfinished job, repeats 0 finished jobs; 1 retry remains"),
+    ):
+        dialog.get_by_label("Continue at").select_option(goal)
+        click(dialog, "Dry run")
+        expect(rows(dialog, "Plan")).to_contain_text(effect)
+    submit(dialog, "Reset the offsets")
+    assert [position["committed_offset"] for position in api.do("GET", "/groups/jobs")["positions"]] == [4]
+    expect(tab.page.locator(".stats")).to_contain_text(re.compile(r"Ready.*In progress.*Retries", re.DOTALL))
+
+
 def test_a_group_without_a_commit_shows_its_first_record_and_is_reset(api, tab):
     api.do("POST", "/topics", topic="poison", partitions=1)
     fail(api, "poison", "", "ab")

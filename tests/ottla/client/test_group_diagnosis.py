@@ -32,6 +32,7 @@ def _partition(
         leader,
         exists,
         member,
+        is_stuck=age_s >= 500 and member is not None,
     )
 
 
@@ -245,12 +246,10 @@ def test_a_longer_sample_without_a_commit_reports_missing_commits() -> None:
     ]
 
 
-def test_only_a_position_that_stands_still_is_called_stuck() -> None:
-    before = _group(_partition(5, 40, age_s=600), _partition(5, 40, number=1, age_s=600))
-    after = _later(_partition(5, 40, age_s=600), _partition(9, 40, number=1, age_s=600))
-    found = [each for each in diagnose(after, before) if "stuck" in each]
-    assert len(found) == 1
-    assert found[0].startswith("orders-0: the last commit is 10 min old")
+def test_only_what_the_cluster_calls_stuck_is_called_stuck_even_if_it_repeats_its_commit() -> None:
+    group = _group(_partition(5, 40)._replace(is_stuck=True), _partition(9, 40, number=1, age_s=100))
+    (found,) = diagnose(group)
+    assert found.startswith("orders-0: the commits do not advance although records are waiting")
 
 
 def test_many_partitions_are_named_by_the_first_ones() -> None:

@@ -11,7 +11,14 @@ from ottla.console_worker.failures import log_summaries
 from ottla.console_worker.failures.handler_topics import LogTopic
 from ottla.console_worker.failures.log_summaries import DeadLetterLogSummary, LogAccess, LogCoverage, LogSummaries
 from ottla.records.record import Record
-from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin, dead_letter_headers
+from ottla.retries.core.dead_letter_records import (
+    CHECKPOINT,
+    DeadLetterVerdict,
+    FailureReason,
+    RecordOrigin,
+    dead_letter_headers,
+    decision_headers,
+)
 
 HEADERS = tuple(dead_letter_headers((), RecordOrigin("orders", 0, 0, 0, "billing"), FailureReason("KeyError")))
 
@@ -23,13 +30,15 @@ class CountedLog:
         self.topic = LogTopic("billing.dead-letters", "first", (1,))
         self.end = end
         self.records_read = 0
+        self.headers: dict[int, Any] = {}
         self._summaries = LogSummaries(DeadLetterLogSummary)
 
     async def offsets(self, queries: Mapping[tuple[str, int], OffsetSpec]) -> dict[tuple[str, int], OffsetAndTime]:
         return {where: OffsetAndTime(self.end * (spec is OffsetSpec.LATEST), -1) for where, spec in queries.items()}
 
     async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 0) -> list[Record]:
-        found = [Record(each, 0, None, b"", HEADERS) for each in range(offset, min(offset + 3, self.end))]
+        offsets = range(offset, min(offset + 3, self.end))
+        found = [Record(each, 0, None, b"", self.headers.get(each, HEADERS)) for each in offsets]
         self.records_read += len(found)
         return found
 
@@ -60,6 +69,13 @@ def test_a_long_topic_shows_its_newest_records_and_says_so(monkeypatch: pytest.M
     log.view()
     log.end = 100
     assert log.view() == (list(range(92, 100)), LogCoverage(skipped=92))
+
+
+def test_a_long_topic_also_shows_the_older_dead_letters_that_are_open(monkeypatch):
+    monkeypatch.setattr(log_summaries, "LOG_RECORDS_MAX", 10)
+    log = CountedLog(100)
+    log.headers[98] = (*decision_headers(DeadLetterVerdict.DISCARDED, [97]), (CHECKPOINT, b"98,5-7"))
+    assert log.view()[0] == [5, 6, *range(92, 98), 99]
 
 
 def test_a_request_without_time_reads_one_batch_and_says_what_is_unread(monkeypatch: pytest.MonkeyPatch) -> None:

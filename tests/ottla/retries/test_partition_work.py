@@ -53,7 +53,6 @@ def test_an_apps_commit_counts_what_its_handlers_have_done():
             work = work_in(offset, metadata)
             waiting = unfinished - running.keys()
             delayed = {each for each in waiting & retried if engine.attempts_of(each).due_ms > now_ms}
-            delayed |= {each for each in waiting & retried if keys[each] and keys[each] in map(keys.get, delayed)}
             expected = QueueFigures(len(waiting - delayed), len(running), len(delayed))
             assert count_jobs(work, end - work.offset - work.passed, None) == expected, seed
             assert work.oldest == min(unfinished, default=end), seed

@@ -3,7 +3,7 @@
 import asyncio
 import re
 from contextlib import AsyncExitStack, asynccontextmanager
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import astuple, replace
@@ -14,14 +14,18 @@ from ottla.cli.console import top_screen
 from ottla.cli.groups_output import as_json, print_group
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.group_survey import survey
-from ottla.client.maintenance.group_reset import require_inactive
-from ottla.client.offset_reset import OffsetResetError
+from ottla.client.maintenance.group_reset import ResetTarget, commit_reset, plan_reset, require_inactive
+from ottla.client.offset_reset import OffsetResetError, Scenario
+from ottla.cluster.console.history.sampler import NodeSampler
 from ottla.cluster.console.views import state_survey
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
-from ottla.cluster.metrics import exporter_names, stored_retries
+from ottla.cluster.metrics import dead_letter_counts, exporter_names, stored_retries
+from ottla.cluster.metrics.positions import STUCK_S
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.node.node_sampling import observe_broker
+from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin, dead_letter_headers
+from ottla.retries.core.open_numbers import FIRST_PIECE
 from ottla.retries.core.partition_work import CALLS_MAX
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.storage.errors import LogOfflineError
@@ -31,6 +35,7 @@ from tests.simulation.messages.queues import GROUP, job_queue, next_records
 from tests.simulation.messages.test_deleted_jobs import recreate
 from tests.simulation.messages.test_leases import LONG_MS, change_coordinator, coordinator, until_idle
 from tests.support.callers import ANYBODY
+from tests.support.listeners import publish_handler
 
 pytestmark = pytest.mark.virtual_time
 
@@ -61,6 +66,22 @@ class Views:
         assert (*scraped, metrics.get("kafka_consumergroup_lag")) == pytest.approx(shown, abs=0.9)
         assert (*astuple(summary.queue), summary.dead_letters, summary.lag) == pytest.approx(shown, abs=0.9)
         return shown
+
+    async def is_stuck(self):
+        """Return whether the group is stuck, after checking that all views agree."""
+        families = await exporter_names.families(await self.cluster.brokers()[0].survey.collect_facts())
+        (metric,) = (family for family in families if family.name == "ottla_consumergroup_stuck")
+        is_stuck = (await self.summary()).stuck
+        assert [value for labels, value, *_ in metric.samples if GROUP in labels] == [is_stuck]
+        assert ("is stuck" in str(diagnose(await self.described()))) == is_stuck
+        return is_stuck
+
+    async def reset(self, scenario, number=0):
+        """Reset the group once it is idle, and return the effect of the plan."""
+        target = ResetTarget(scenario, {TOPIC: [0]}, number)
+        (move,) = moves = await plan_reset(self.admin, connect_clients(self.cluster), GROUP, target)
+        await commit_reset(self.admin, GROUP, moves)
+        return move.effect
 
     async def counts(self):
         """Return ready, in progress, retries and dead letters."""
@@ -115,6 +136,110 @@ async def test_jobs_that_are_finished_behind_a_slow_one_are_no_lag(capsys, monke
         assert await views.figures() == (0, 0, 0, 0, 0, 0)
 
 
+async def test_slow_jobs_within_their_deadlines_do_not_make_a_group_stuck():
+    async with watched("slow", "slower", "ready") as (queue, views):
+        assert len(await queue.pull(max_records=2, ack_deadline_ms=LONG_MS)) == 2
+        await asyncio.sleep(STUCK_S + 10)
+        assert (await views.counts(), await views.is_stuck()) == ((1, 2, 0, 0), False)
+
+
+async def test_jobs_behind_a_retry_do_not_make_a_group_stuck():
+    async with watched() as (queue, views):
+        await queue.publish("fails", "behind", key="k")
+        await queue.nack(await queue.pull(), delay_ms=3_600_000)
+        for _ in range(3):
+            assert not await queue.pull()
+        assert (await views.counts(), await views.is_stuck()) == ((1, 0, 1, 0), False)
+
+
+async def test_a_handler_that_hangs_is_stuck_once_it_holds_up_a_job():
+    release = asyncio.Event()
+    async with watched() as (queue, views):
+        app = ottla.App(GROUP, bootstrap=connect_clients(queue.cluster))
+
+        @app.listen(TOPIC)
+        async def handle(job: str) -> None:
+            await release.wait()
+
+        await queue.publish("hangs", key="k")
+        async with app:
+            await asyncio.sleep(STUCK_S + 10)
+            assert not await views.is_stuck()
+            await queue.publish("behind", key="k")
+            await asyncio.sleep(3)
+            assert await views.is_stuck()
+            release.set()
+            await asyncio.sleep(3)
+            assert not await views.is_stuck()
+
+
+@pytest.mark.parametrize("has_samples", [True, False])
+async def test_a_consumer_is_stuck_when_a_record_has_waited_for_half_a_minute(has_samples, monkeypatch):
+    if not has_samples:
+        monkeypatch.setattr(NodeSampler, "sample_at", lambda *_: [])
+    async with watched() as (queue, views):
+        bootstrap = connect_clients(queue.cluster)
+        async with ottla.Consumer(bootstrap, group_id=GROUP, enable_auto_commit=False) as consumer:
+            await consumer.subscribe([TOPIC])
+            await queue.publish("read")
+            await anext(aiter(consumer))
+            await consumer.commit()
+            await asyncio.sleep(STUCK_S + 10)
+            await queue.publish("unread")
+            for expected in (False, True):
+                await asyncio.sleep(STUCK_S * 2 / 3)
+                if has_samples:
+                    await consumer.commit({(TOPIC, 0): 1})
+                assert await views.is_stuck() == expected
+        await asyncio.sleep(3)
+        assert not await views.is_stuck(), "a group without members was stopped"
+
+
+async def stopped_with_mixed_jobs(queue):
+    """Leave the jobs 0 and 6 unfinished, 2 and 5 as retries, 4 as a dead letter, and 1, 3 and 7 finished."""
+    jobs = await queue.pull(max_records=8, ack_deadline_ms=5000)
+    await queue.nack([jobs[2], jobs[5]], delay_ms=3_600_000)
+    await queue.nack([jobs[4]], reject=True)
+    await queue.ack([jobs[1], jobs[3], jobs[7]])
+    await until_idle(queue)
+    return jobs
+
+
+@pytest.mark.parametrize(
+    ("resets", "effect", "delivered"),
+    [
+        ([(Scenario.CURRENT,)], (0, 0, 2), "06"),
+        ([(Scenario.SHIFT, 1)], (1, 0, 2), "6"),
+        ([(Scenario.OFFSET, 3), (Scenario.CURRENT,)], (0, 0, 2), "6"),
+        ([(Scenario.LATEST,)], (2, 0, 2), ""),
+        ([(Scenario.EARLIEST,)], (0, 4, 0), "01234567"),
+        ([(Scenario.OFFSET, 0)], (0, 4, 0), "01234567"),
+        ([(Scenario.LATEST,), (Scenario.OFFSET, 3)], (0, 4, 1), "34567"),
+        ([(Scenario.EARLIEST,), (Scenario.SHIFT, 3)], (2, 0, 1), "34567"),
+    ],
+)
+async def test_a_reset_does_what_its_plan_says_and_the_figures_stay_right(resets, effect, delivered):
+    async with watched(*"01234567") as (queue, views):
+        before = await stopped_with_mixed_jobs(queue)
+        assert [await views.reset(*reset) for reset in resets][-1] == effect
+        ready, in_progress, retries, dead_letters = await views.counts()
+        assert (ready, in_progress, dead_letters) == (len(delivered), 0, 1)
+        assert retries == effect[2]
+        assert await queue.settle(ack=[before[6].ack_id]) == [before[6].ack_id], "a reset ends all leases"
+        assert "".join(sorted(await queue.work(max_wait_ms=8000))) == delivered
+        assert await views.counts() == (0, 0, effect[2], 1)
+
+
+@pytest.mark.parametrize(("offset", "counts"), [(0, (9, 0, 0, 1)), (8, (1, 0, 2, 1))])
+async def test_a_queue_keeps_its_figures_after_a_reset_by_another_tool(offset, counts):
+    async with watched(*"01234567") as (queue, views):
+        await stopped_with_mixed_jobs(queue)
+        committed = await views.admin.group_offsets(GROUP)
+        await views.admin.alter_group_offsets(GROUP, dict.fromkeys(committed, 0) | {(TOPIC, 0): offset})
+        await queue.publish("new")
+        assert await views.counts() == counts
+
+
 async def test_each_job_is_in_one_count_with_and_without_workers():
     async with watched(*"abcdefg") as (queue, views):
         stored, short, rejected, done, held = await queue.pull(max_records=5, ack_deadline_ms=LONG_MS)
@@ -151,14 +276,46 @@ async def test_redriven_jobs_and_retries_that_are_due_are_ready(has_owner):
         await queue.nack([soon], delay_ms=15_000 if has_owner else 50_000)
         if not has_owner:
             await until_idle(queue)
-        assert await views.counts() == (0, 0, 3, 1)
+        assert await views.counts() == (1, 0, 2, 1), "a job behind a retry of its key is ready"
         await redrive(queue)
-        assert await views.counts() == (1, 0, 3, 0)
+        assert await views.counts() == (2, 0, 2, 0)
         await asyncio.sleep(20)
         assert await views.counts() == (3, 0, 1, 0)
         assert has_owner or "3 jobs are ready. Start a worker." in diagnose(await views.described())[0]
         assert "no lag" not in str(diagnose(await views.described()))
         assert sorted(await queue.work(max_wait_ms=1000)) == ["behind", "rejected", "soon"]
+
+
+async def test_many_dead_letters_are_a_lower_bound_and_their_history_is_not_read(monkeypatch):
+    history = 4000
+    monkeypatch.setattr(dead_letter_counts, "ENOUGH", 500)
+    monkeypatch.setattr(dead_letter_counts, "BEHIND_MAX", history // 2)
+    async with watched("first") as (queue, views):
+        await queue.nack(await queue.pull(), reject=True)
+        assert await views.counts() == (0, 0, 0, 1)
+        headers = dead_letter_headers((), RecordOrigin(TOPIC, 0, 0, 0, GROUP), FailureReason("Rejected"))
+        dead_letter = {"headers": [{"key": name, "value": value} for name, value in headers]}
+        copies = pb.PublishRequest(topic=f"{GROUP}.dead-letters", records=[dead_letter] * 1000)
+        with monkeypatch.context() as unwatched:
+            unwatched.setattr(dead_letter_counts.DeadLetterCount, "read_more", AsyncMock(return_value=False))
+            for _ in range(history // 1000):
+                await publish_handler(queue.broker()).publish(ANYBODY, copies, 30)
+        group = await views.described()
+        assert 0 < group.queue.dead_letters < history
+        assert re.search(r"at least [\d,]+ dead letters", str(diagnose(group)))
+        await asyncio.sleep(2)
+        assert (await views.summary()).may_have_more_dead_letters
+
+        async with ottla.DeadLetters(GROUP, bootstrap=connect_clients(queue.cluster)) as dead_letters:
+            assert await dead_letters.discard(range(1, history + 1)) == history
+        await queue.publish("second")
+        await queue.nack(await queue.pull(), reject=True)
+        for broker in queue.cluster.brokers():
+            broker.reporter.dead_letters._counts.clear()
+        monkeypatch.setattr(dead_letter_counts, "read", read := Mock(wraps=dead_letter_counts.read))
+        assert await views.counts() == (0, 0, 0, 2)
+        assert not (await views.described()).queue.may_have_more_dead_letters
+        assert read.call_count <= FIRST_PIECE
 
 
 async def test_a_retry_log_that_could_not_be_read_is_counted_later(monkeypatch):

@@ -118,7 +118,7 @@ function Figures({ group, summary }) {
       note=${lag > 0 && (isCatchingUp ? "at the rate of the last minute" : trend !== "unknown" && "the lag is not decreasing")} />
     ${!summary.is_share &&
     html`<${Stat} label="Retries" value=${number(retries)} tone=${retries ? "warning" : ""} note=${html`<a href=${failures("/retries")}>Show retries</a>`} />
-      <${Stat} label="Dead letters" value=${number(dead_letters)} tone=${dead_letters ? "warning" : ""}
+      <${Stat} label="Dead letters" value=${atLeast(number(dead_letters), summary.may_have_more_dead_letters)} tone=${dead_letters ? "warning" : ""}
         note=${html`<a href=${failures("/dead-letters")}>Show dead letters</a>`} />`}
   <//>`;
 }

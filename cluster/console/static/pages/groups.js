@@ -15,7 +15,8 @@ const inProgress = ({ queue }) => queue?.in_progress ?? null;
 const toneOf = (row) => ["critical", "warning"].find((each) => each === statusOf(row).tone);
 
 function failures(key, label, page, width) {
-  const cell = (row) => (row[key] ? html`<a href=${withQuery(page, { group: row.group })}>${number(row[key])}</a>` : html`<span class="muted">${number(row[key])}</span>`);
+  const count = (row) => atLeast(number(row[key]), row[`may_have_more_${key}`]);
+  const cell = (row) => (row[key] ? html`<a href=${withQuery(page, { group: row.group })}>${count(row)}</a>` : html`<span class="muted">${number(row[key])}</span>`);
   return { key, label, cell, width, numeric: true, optional: true };
 }
 

@@ -111,6 +111,16 @@ def test_a_dead_letter_can_be_edited_and_redriven(
     assert numbers(ottla, group) == [2]
 
 
+def test_a_reset_counts_the_jobs_and_a_replay_runs_dead_letters_again(ottla, billing, ottla_cluster):
+    ottla_cluster.send(billing.topic, [("cy", {"amount": 1})])
+    reset = f"groups reset-offsets {billing.group} --topic {billing.topic}"
+    replay, skip = ottla(f"{reset} --to-earliest"), ottla(f"{reset} --to-latest")
+    assert "skips 0 unfinished jobs, and repeats 4 finished jobs. 0 retries remain." in replay.out
+    assert ("Dead letters stay" in replay.err, "Dead letters stay" in skip.err) == (True, False)
+    moves = ottla(f"{reset} --to-latest --execute --json").facts
+    assert [sum(move[name] for move in moves) for name in ("skipped", "repeated", "retries")] == [1, 0, 0]
+
+
 def test_a_terminal_asks_before_even_one_is_discarded(ottla, billing, monkeypatch):
     monkeypatch.setattr(exits, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True)))
     asked = ottla(f"dead-letters discard {billing.group} 2", stdin="n\n")

@@ -10,8 +10,15 @@ import { Table } from "../../ui/table.js";
 
 const topicsOf = (positions) => [...new Set(positions.map((each) => each.topic))];
 
-function effect({ before, offset }) {
+function effectOnJobs({ skipped, repeated, retries }) {
+  const upTo = retries === null ? "up to " : "";
+  const remain = retries === null ? "retries remain, if there are any" : plural(retries, "retry remains", "retries remain");
+  return `skips ${upTo}${plural(skipped, "unfinished job")}, repeats ${upTo}${plural(repeated, "finished job")}; ${remain}`;
+}
+
+function effect({ before, offset, ...jobs }) {
   if (before === null) return "first offset";
+  if (jobs.skipped !== null) return effectOnJobs(jobs);
   if (before === offset) return "no change";
   return offset > before ? `skips ${number(offset - before)}` : `reads ${number(before - offset)} again`;
 }
@@ -20,7 +27,7 @@ const PLAN_COLUMNS = [
   { key: "partition", label: "Partition", cell: (row) => `${row.topic}-${row.partition}` },
   { key: "before", label: "Old offset", numeric: true, format: number },
   { key: "offset", label: "New offset", numeric: true, cell: (row) => html`<b>${number(row.offset)}</b>` },
-  { key: "effect", label: "Effect", cell: (row) => html`${effect(row)} <span class="muted">${row.note && `(${row.note})`}</span>` },
+  { key: "effect", label: "Effect", wrap: true, cell: (row) => html`${effect(row)} <span class="muted">${row.note && `(${row.note})`}</span>` },
 ];
 
 function HasMembers({ members }) {

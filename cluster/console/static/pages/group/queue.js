@@ -1,6 +1,6 @@
 // The jobs of a group that uses Consume, Pull or handlers.
 import { Card, Empty, Stat, Stats } from "../../ui/components.js";
-import { duration, number, UNKNOWN } from "../../ui/format.js";
+import { atLeast, duration, number, UNKNOWN } from "../../ui/format.js";
 import { recordUrl, withQuery } from "../../ui/location.js";
 import { html } from "../../ui/preact.js";
 import { Table } from "../../ui/table.js";
@@ -16,16 +16,16 @@ const JOB_COLUMNS = [
   { key: "time_left_ms", label: "Time left", numeric: true, format: duration, width: "110px" },
 ];
 
-export function QueueFigures({ group, summary: { queue, dead_letters } }) {
+export function QueueFigures({ group, summary: { queue, dead_letters, may_have_more_dead_letters } }) {
   const { ready, in_progress, retries, oldest_job_s } = queue;
   const link = (page, label) => html`<a href=${withQuery(page, { group })}>${label}</a>`;
-  const count = (label, value, note, tone = "") =>
-    html`<${Stat} label=${label} value=${number(value)} tone=${value ? tone : ""} note=${value === null ? "unknown" : note} />`;
+  const count = (label, value, note, tone = "", isPartial = false) =>
+    html`<${Stat} label=${label} value=${atLeast(number(value), isPartial)} tone=${value ? tone : ""} note=${value === null ? "unknown" : note} />`;
   return html`<${Stats}>
     ${count("Ready", ready, "jobs that wait for a worker")}
     ${count("In progress", in_progress, "jobs that workers have")}
     ${count("Retries", retries, link("/retries", "Show retries"), "warning")}
-    ${count("Dead letters", dead_letters, link("/dead-letters", "Show dead letters"), "warning")}
+    ${count("Dead letters", dead_letters, link("/dead-letters", "Show dead letters"), "warning", may_have_more_dead_letters)}
     <${Stat} label="Oldest job" value=${oldest_job_s ? duration(oldest_job_s * 1000) : UNKNOWN}
       note=${oldest_job_s === null ? "unknown" : oldest_job_s ? "unfinished since it was published" : "all are finished"} />
   <//>`;

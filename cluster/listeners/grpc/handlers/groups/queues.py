@@ -35,6 +35,7 @@ class GrpcQueues:
         )
         if group.dead_letters is not None and access.has_right(TOPIC, topic_names.dead_letters(group_id)):
             response.dead_letters = group.dead_letters
+            response.may_have_more_dead_letters = group.may_have_more_dead_letters
         async for lag in in_slices(lags, 20):
             response.partitions.add(
                 topic=lag.topic,
@@ -42,6 +43,7 @@ class GrpcQueues:
                 lag=lag.lag if lag.lag >= 0 else None,
                 figures=_figures(lag.queue),
                 given_up_offsets=lag.given_up,
+                stuck=lag.is_stuck,
             )
         jobs = await access.visible_items(queue.jobs, lambda job: (TOPIC, job.topic))
         readable = await access.as_request("Read").visible_items(jobs, lambda job: (TOPIC, job.topic))
