@@ -323,7 +323,7 @@ class Reporter:
             earlier = offset_in(before[topic], partition)
             finished = work = None
             if is_queue:
-                finished = finished_count(at.offset, resets.continued(at.offset, at.metadata) or "")
+                finished = finished_count(at.offset, at.metadata)
                 work = work_in(at.offset, at.metadata)
                 if work is None:
                     work = PartitionWork(at.offset, finished, oldest=at.offset)

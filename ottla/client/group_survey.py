@@ -164,9 +164,7 @@ async def partitions(
 
 
 def _complete_count(position: OffsetAndMetadata) -> int:
-    return position.complete_count or finished_count(
-        position.offset, resets.continued(position.offset, position.metadata) or ""
-    )
+    return position.complete_count or finished_count(position.offset, position.metadata)
 
 
 async def _with_transactions(

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from ottla.retries.core import finished_offsets, retry_summary
+from ottla.retries.core import finished_offsets, resets, retry_summary
 
 CALLS_MAX = 20
 """The running calls that are listed for a group, and so for each of its partitions."""
@@ -87,7 +87,8 @@ def work_fields(work: PartitionWork, calls: Iterable[RunningCall] = ()) -> str:
 
 def finished_count(offset: int, metadata: str) -> int:
     """Return how many offsets beyond a committed one the commit lists as finished."""
-    return sum(span.end - span.start for span in finished_offsets.decode(offset, metadata))
+    spans = finished_offsets.decode(offset, resets.continued(offset, metadata) or "")
+    return sum(span.end - span.start for span in spans)
 
 
 def work_in(offset: int, metadata: str) -> PartitionWork | None:

@@ -36,7 +36,7 @@ def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
         listed = json.loads(await run(f"retries list {group} --json"))
         groups = json.loads(await run("groups list --json"))
         counts = [each["retries"] for each in groups if each["group"] == group]
-        return "outage" in [each["state"] for each in listed] and counts == [11]
+        return "outage" in [each["state"] for each in listed] and counts == [10]
 
     async def work() -> None:
         ottla_cluster.send(topic, [("ann", "one"), ("ann", "two"), *((key, "other") for key in "abcdefghi")])
@@ -47,7 +47,7 @@ def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
             assert f"ottla retries give-up {group}" in listed
             assert "later records of its key: 1" in await run(f"retries show {group} 0")
             described = await run(f"groups describe {group}")
-            assert "11 records are waiting for a retry" in described
+            assert "10 records are waiting for a retry" in described
             assert "outage" in described
             before = len(calls)
             await run(f"retries retry-now {group} 0")
