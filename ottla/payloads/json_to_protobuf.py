@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Error as ProtobufError
@@ -115,18 +115,27 @@ class _Conversion:
             _fill_from_text(message, document)
 
     def _fill_fields(self, message: Any, document: Mapping[str, Any], path: str, depth: int) -> None:
-        kind, given = message.DESCRIPTOR, dict[object, str]()
-        fields = _fields(kind)
+        fields = _fields(message.DESCRIPTOR)
         for name, value in document.items():
-            field = fields.get(name) or find_field(kind, name, path)
+            if name not in fields:
+                raise _unknown_field(message.DESCRIPTOR, name, path)
+            field, attribute, read_text, rivals = fields[name]
             if value is None and not _can_be_null(field):
                 continue
-            if (other := given.setdefault(field.containing_oneof or field, name)) != name:
-                raise PayloadError(f"{path} has both {other} and {name}, but takes only one of them")
+            for rival in rivals:
+                if document.get(rival) is not None:
+                    raise PayloadError(f"{path} has both {name} and {rival}, but takes only one of them")
             try:
-                self._set(message, field, value, f"{path}.{name}", depth)
+                if read_text and type(value) is str:
+                    # Most fields of a request to publish are of this kind.
+                    setattr(message, attribute, text := read_text(value))
+                    self._room -= len(text)
+                else:
+                    self._set(message, field, value, f"{path}.{name}", depth)
             except _REFUSALS as error:
                 raise _refusal(f"{path}.{name}", value, error) from None
+        if self._room < 0:
+            raise TooLargeError(self._bytes_max)
 
     def _set(self, message: Any, field: FieldDescriptor, value: Any, path: str, depth: int) -> None:
         if field.is_repeated and is_map(field):
@@ -145,10 +154,13 @@ class _Conversion:
         if not isinstance(items, list):
             raise TypeError("a list is needed")
         self._take(len(items))
-        target, has_messages = _part(message, field), field.message_type is not None
+        target, kind = _part(message, field), field.message_type
+        are_plain = kind is not None and kind.full_name not in WELL_KNOWN and depth < DEPTH_MAX
         for index, item in enumerate(items):
             try:
-                if has_messages:
+                if are_plain and type(item) is dict:
+                    self._fill_fields(target.add(), item, f"{path}[{index}]", depth + 1)
+                elif kind is not None:
                     self.fill(target.add(), item, f"{path}[{index}]", depth + 1)
                 else:
                     self._put_scalar(message, field, item)
@@ -224,12 +236,12 @@ class _Conversion:
 
 def find_field(kind: Descriptor, name: str, path: str) -> FieldDescriptor:
     """Return a field by any name that JSON allows. Raises PayloadError."""
-    if (field := _fields(kind).get(name)) is None:
-        names = ", ".join(known.json_name for known in kind.fields)
-        raise PayloadError(f"{path} has no field {shown(name)}; its fields are {names or 'none'}")
-    return field
+    if name not in _fields(kind):
+        raise _unknown_field(kind, name, path)
+    return _fields(kind)[name].descriptor
 
 
+@lru_cache(maxsize=1024)
 def is_map(field: FieldDescriptor) -> bool:
     """Return whether a field is a map."""
     return field.message_type is not None and field.message_type.GetOptions().map_entry
@@ -255,10 +267,33 @@ def _refusal(path: str, value: object, reason: object) -> PayloadError:
     return PayloadError(f"{path} cannot be {shown(value)}: {text}")
 
 
+def _unknown_field(kind: Descriptor, name: str, path: str) -> PayloadError:
+    names = ", ".join(known.json_name for known in kind.fields)
+    return PayloadError(f"{path} has no field {shown(name)}; its fields are {names or 'none'}")
+
+
+class _NamedField(NamedTuple):
+    """What one name in an object stands for. The attributes of descriptors are slow."""
+
+    descriptor: FieldDescriptor
+    attribute: str
+    read_text: Callable[[str], str | bytes] | None
+    """For a single field of the type string or bytes."""
+    rivals: tuple[str, ...]
+    """The field's other name, and the names of the other fields in its oneof."""
+
+
 @lru_cache(maxsize=1024)
-def _fields(kind: Any) -> Mapping[str, FieldDescriptor]:
-    extensions = {f"[{field.full_name}]": field for field in kind.file.pool.FindAllExtensions(kind)}
-    return extensions | {field.name: field for field in kind.fields} | {field.json_name: field for field in kind.fields}
+def _fields(kind: Any) -> Mapping[str, _NamedField]:
+    named = {f"[{each.full_name}]": _NamedField(each, "", None, ()) for each in kind.file.pool.FindAllExtensions(kind)}
+    for field in kind.fields:
+        group = field.containing_oneof.fields if field.containing_oneof else [field]
+        names = sorted({name for each in group for name in (each.name, each.json_name)})
+        readers: dict[int, Callable[[str], str | bytes]] = {field.TYPE_STRING: str, field.TYPE_BYTES: _bytes}
+        read_text = None if field.is_repeated else readers.get(field.type)
+        for name in (field.name, field.json_name):
+            named[name] = _NamedField(field, field.name, read_text, tuple(each for each in names if each != name))
+    return named
 
 
 def _part(message: Any, field: FieldDescriptor) -> Any:
