@@ -148,9 +148,12 @@ def _factory(parameter: Parameter) -> Callable[..., Any] | None:
     """Return the factory of `Annotated[T, Depends(factory)]` or `T = Depends(factory)`, if any."""
     annotation = parameter.annotation
     kind, *markers = typing.get_args(annotation) if typing.get_origin(annotation) is typing.Annotated else [annotation]
-    for marker in (*markers, parameter.default):
-        # FastAPI is optional. Its `Depends()` without an argument calls the parameter's class.
-        if any(base.__name__ == "Depends" for base in type(marker).__mro__):
+    # FastAPI is optional, so its classes are known by their names. A default may be a mock, which has any attribute.
+    if any(base.__name__ == "Depends" for base in type(parameter.default).__mro__):
+        markers.append(parameter.default)
+    for marker in markers:
+        if hasattr(marker, "dependency"):
+            # FastAPI's `Depends()` calls the parameter's class.
             factory: Callable[..., Any] = kind if marker.dependency is None else marker.dependency
             return factory
     return None
