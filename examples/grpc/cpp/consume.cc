@@ -1,6 +1,8 @@
 // Prints and acknowledges records as a member of the group billing. Arguments: ADDRESSES TOPIC.
+#include <algorithm>
 #include <future>
 #include <stdexcept>
+#include <string>
 
 #include "nodes.h"
 
@@ -43,7 +45,9 @@ grpc::Status Consume(Nodes::Client& client, const std::string& topic) {
       } catch (const std::exception& error) {
         auto* nack = request.add_nack();
         nack->set_ack_id(received.ack_id());
-        nack->mutable_reason()->set_message(error.what());  // without a name, the node calls it Nacked
+        std::string message = error.what();  // it may quote any bytes, but Protobuf takes only valid UTF-8
+        std::ranges::replace_if(message, [](unsigned char byte) { return byte > 127; }, '?');
+        nack->mutable_reason()->set_message(message);  // without a name, the node calls it Nacked
       }
       stream->Write(request);
     }

@@ -31,7 +31,7 @@ async function consume(client, topic) {
           stream.write({ ack: [received.ackId] });
         } catch (error) {
           console.error(`delivery ${received.delivery} failed: ${error}`);
-          const reason = { name: error.name, message: error.message };
+          const reason = { name: error.name, message: error.message?.toWellFormed() };
           stream.write({ nack: [{ ackId: received.ackId, reason }] });
         }
       }

@@ -22,7 +22,8 @@ while (true) {
             process($received);
             $outcome = ["ack" => [$received["ackId"]]];
         } catch (Throwable $error) {
-            $reason = ["name" => $error::class, "message" => $error->getMessage()];
+            $message = json_decode(json_encode($error->getMessage(), JSON_INVALID_UTF8_SUBSTITUTE));
+            $reason = ["name" => $error::class, "message" => $message];
             $outcome = ["nack" => [["ackId" => $received["ackId"], "reason" => $reason]]];
         }
         $nodes->call("Acknowledge", ["group" => "billing"] + $outcome);

@@ -45,7 +45,8 @@ def consume(client: MessagingServiceStub, topic: str) -> None:
                     process(received)
                 except Exception as error:
                     log.exception("delivery %d failed", received.delivery)
-                    reason = pb.FailureReason(name=type(error).__name__, message=str(error))
+                    message = str(error).encode(errors="backslashreplace")  # Protobuf takes only valid UTF-8
+                    reason = pb.FailureReason(name=type(error).__name__, message=message.decode())
                     requests.put(pb.ConsumeRequest(nack=[pb.Nack(ack_id=received.ack_id, reason=reason)]))
                 else:
                     requests.put(pb.ConsumeRequest(ack=[received.ack_id]))

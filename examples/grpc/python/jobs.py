@@ -50,7 +50,8 @@ def run(received: pb.ReceivedRecord) -> None:
             acknowledge(pb.AcknowledgeRequest(group=GROUP, extend=[received.ack_id]))
     if error := job.exception():
         log.error("delivery %d failed", received.delivery, exc_info=error)
-        reason = pb.FailureReason(name=type(error).__name__, message=str(error))
+        message = str(error).encode(errors="backslashreplace")  # Protobuf takes only valid UTF-8
+        reason = pb.FailureReason(name=type(error).__name__, message=message.decode())
         acknowledge(pb.AcknowledgeRequest(group=GROUP, nack=[pb.Nack(ack_id=received.ack_id, reason=reason)]))
     else:
         acknowledge(pb.AcknowledgeRequest(group=GROUP, ack=[received.ack_id]))

@@ -28,7 +28,7 @@ def consume(client, topic)
       process(received)
       requests << Ottla::V1::ConsumeRequest.new(ack: [received.ack_id])
     rescue StandardError => error
-      reason = { name: error.class.name, message: error.message }
+      reason = { name: error.class.name, message: String.new(error.message, encoding: "UTF-8").scrub }
       requests << Ottla::V1::ConsumeRequest.new(nack: [{ ack_id: received.ack_id, reason: reason }])
     end
     watchdog = start_watchdog(stream)

@@ -20,6 +20,9 @@ SLOW_MS = 9000
 def test_a_job_outlasts_its_deadline_and_sigterm_and_a_failed_one_returns_later(tmp_path: Path) -> None:
     built = build("python", tmp_path)
     programs = built._replace(consume=[*built.consume[:-1], "jobs.py"])
+    # The reason quotes half of an emoji, which is not UTF-8.
+    source = next(tmp_path.rglob("jobs.py"))
+    source.write_text(source.read_text("utf-8").replace("is rotten", "is rotten \\ud83d"), "utf-8")
     slow, other = tmp_path / "slow", tmp_path / "other"
     with three_nodes(tmp_path / "cluster") as cluster, Admin(cluster.bootstrap) as admin:
         ottla(cluster, "topics", "create", TOPIC, "--partitions", "1", "--replication-factor", "3")
