@@ -68,6 +68,8 @@ class GroupLag(NamedTuple):
     queue: QueueFigures | None = None
     given_up: Sequence[int] = ()
     is_stuck: bool = False
+    limit: str = ""
+    """As in `PartitionWork`, if jobs are ready."""
 
 
 class CoordinatedGroup(NamedTuple):
@@ -201,7 +203,8 @@ class ClusterCollector:
         waiting = led and waiting_record(at, backlog, timestamps.records, led.high_watermark_before)
         known = -1 if lag is None else lag, -1.0 if lag_s is None else lag_s
         stuck = is_stuck(at, backlog, waiting, expected)
-        return GroupLag(at.topic, at.partition, at.offset, *known, queue, at.given_up, stuck)
+        limit = at.work.limit if at.work is not None and at.work.has_owner and queue and queue.ready else ""
+        return GroupLag(at.topic, at.partition, at.offset, *known, queue, at.given_up, stuck, limit)
 
     async def _ask(self, node_id: int, query: ReporterQuery) -> ReporterReply:
         """Return an empty reply for a node that is down; monitoring then shows a gap."""

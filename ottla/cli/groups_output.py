@@ -261,6 +261,7 @@ def _partition(partition: PartitionDescription) -> dict[str, Any]:
         "end": _known(partition.end),
         "lag": partition.lag,
         "queue": None if partition.queue is None else asdict(partition.queue),
+        "limit": partition.limit or None,
         "given_up": list(partition.given_up),
         "transaction": None if partition.waits_for is None else partition.waits_for._asdict(),
         "leader": _known(partition.leader),

@@ -94,6 +94,8 @@ class PartitionDescription(NamedTuple):
     """The latest offsets that a share group has given up at its delivery limit."""
     is_stuck: bool = False
     """As the cluster has judged it, by the rule of its metrics and its console."""
+    limit: str = ""
+    """The name of the limit that keeps its ready jobs from idle workers."""
 
     @property
     def offset_lag(self) -> int | None:

@@ -1,17 +1,25 @@
 """Explains in sentences why a group makes no progress, the most important reason first. Pure."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from ottla.client.group_description import GroupDescription, PartitionDescription, TransactionDescription
 from ottla.client.records import TopicPartition
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
+from ottla.retries.core.partition_work import QueueLimit
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance")
 NAMES_SHOWN = 3
 OLD_COMMIT_MS = 30_000
 COMMITS_EVERY_S = 5
 """The default auto.commit.interval.ms of Kafka clients. A shorter measurement may see no commit of an active member."""
+LIMITS: Mapping[str, str] = {
+    QueueLimit.RANGES: "Too many jobs are finished out of order, so later ones wait until the oldest are.",
+    QueueLimit.READ_AHEAD: "Jobs that wait for their keys fill the memory. In an app, raise max_buffer_bytes.",
+    QueueLimit.UNFINISHED: "Too many jobs wait for a retry or for their keys: finish those, or use more partitions.",
+    QueueLimit.MEMORY: "The group's unfinished jobs fill its share of a node: finish those, or give nodes more memory.",
+    QueueLimit.LEASES: "Workers have the most jobs that Pull leases to one group: acknowledge those, or pull fewer.",
+}
 
 
 def diagnose(group: GroupDescription, earlier: GroupDescription | None = None) -> list[str]:
@@ -27,6 +35,7 @@ def findings(group: GroupDescription, earlier: GroupDescription | None) -> list[
         lambda: _assigning(group),
         lambda: _reconciling(group),
         lambda: _open_transactions(group),
+        lambda: _limits(group),
         lambda: _retrying(group),
         lambda: _dead_letters(group),
         lambda: _unknown_jobs(group),
@@ -156,6 +165,12 @@ def _transaction_text(transaction: TransactionDescription) -> str:
     return (
         f"transaction {name.replace('`', '?')}{producer}, open for {age}. `{command}` shows its state and its timeout."
     )
+
+
+def _limits(group: GroupDescription) -> Iterable[str]:
+    for limit in dict.fromkeys(partition.limit for partition in group.partitions if partition.limit):
+        held = [partition for partition in group.partitions if partition.limit == limit]
+        yield f'{_named(held)}: the limit "{limit}" keeps ready jobs from idle workers. {LIMITS.get(limit, "")}'.strip()
 
 
 def _retrying(group: GroupDescription) -> Iterable[str]:

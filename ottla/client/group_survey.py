@@ -97,7 +97,7 @@ def _with_queue(group: GroupDescription, queue: groups_pb2.DescribeQueueResponse
             positions.append(position._replace(given_up=tuple(report.given_up_offsets)))
         else:
             lag = report.lag if report.HasField("lag") and report.HasField("figures") else None
-            positions.append(position._replace(queue=_figures(report.figures), queue_lag=lag))
+            positions.append(position._replace(queue=_figures(report.figures), queue_lag=lag, limit=report.limit))
         if position.member is not None:
             hosts[position.topic_partition] = position.member.host.lstrip("/")
     jobs = tuple(

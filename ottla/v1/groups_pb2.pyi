@@ -1051,6 +1051,7 @@ class QueuePartition(_message.Message):
     FIGURES_FIELD_NUMBER: _builtins.int
     GIVEN_UP_OFFSETS_FIELD_NUMBER: _builtins.int
     STUCK_FIELD_NUMBER: _builtins.int
+    LIMIT_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     lag: _builtins.int
@@ -1058,6 +1059,10 @@ class QueuePartition(_message.Message):
     stuck: _builtins.bool
     """For any kind of group: its members have left a record waiting for 30 s, and have finished none. No open
     transaction explains that, and no job's deadline will end it.
+    """
+    limit: _builtins.str
+    """The limit that keeps ready jobs from idle workers, if any: "ranges", "read-ahead", "unfinished", "memory" or
+    "leases". Later releases may add names.
     """
     @_builtins.property
     def figures(self) -> Global___QueueFigures: ...
@@ -1074,10 +1079,11 @@ class QueuePartition(_message.Message):
         figures: Global___QueueFigures | None = ...,
         given_up_offsets: _abc.Iterable[_builtins.int] | None = ...,
         stuck: _builtins.bool = ...,
+        limit: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "lag", b"lag"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "given_up_offsets", b"given_up_offsets", "lag", b"lag", "partition", b"partition", "stuck", b"stuck", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag", b"_lag", "figures", b"figures", "given_up_offsets", b"given_up_offsets", "lag", b"lag", "limit", b"limit", "partition", b"partition", "stuck", b"stuck", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag: _TypeAlias = _typing.Literal["lag"]  # noqa: Y015
     _WhichOneofArgType__lag: _TypeAlias = _typing.Literal["_lag", b"_lag"]  # noqa: Y015

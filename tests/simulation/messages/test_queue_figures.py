@@ -28,6 +28,7 @@ from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin, 
 from ottla.retries.core.open_numbers import FIRST_PIECE
 from ottla.retries.core.partition_work import CALLS_MAX
 from ottla.retries.core.retry_log_state import RetryLogState
+from ottla.retries.core.source_progress import SPANS_MAX
 from ottla.storage.errors import LogOfflineError
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC, connect_clients
@@ -485,3 +486,23 @@ async def test_a_reset_says_how_long_to_wait_for_a_stopped_worker(deadline_ms, w
         assert wait_s <= said_s <= wait_s + 2
         await asyncio.sleep(said_s)
         await require_inactive(views.admin, GROUP)
+
+
+async def test_a_limit_that_holds_jobs_back_is_named_while_it_does():
+    async with watched() as (queue, views):
+        await queue.publish(*["slow", "fast"] * 400)
+        async with queue.stream(order=pb.DELIVERY_ORDER_PIPELINED, max_outstanding_records=350) as line:
+            slow = []
+            while len(slow) <= SPANS_MAX:
+                records = await next_records(line)
+                slow += [each.ack_id for each in records if each.record.value_text == "slow"]
+                line.say(pb.ConsumeRequest(ack=[each.ack_id for each in records if each.record.value_text == "fast"]))
+            await asyncio.sleep(2)
+            group = await views.described()
+            assert diagnose(group)[0].startswith(
+                f'{TOPIC}-0: the limit "ranges" keeps ready jobs from idle workers. Too'
+            )
+            assert as_json(group, [])["partitions"][0]["limit"] == "ranges"
+            line.say(pb.ConsumeRequest(ack=slow))
+            await asyncio.sleep(2)
+            assert "limit" not in str(diagnose(await views.described()))

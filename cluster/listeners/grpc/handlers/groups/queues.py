@@ -44,6 +44,7 @@ class GrpcQueues:
                 figures=_figures(lag.queue),
                 given_up_offsets=lag.given_up,
                 stuck=lag.is_stuck,
+                limit=lag.limit,
             )
         jobs = await access.visible_items(queue.jobs, lambda job: (TOPIC, job.topic))
         readable = await access.as_request("Read").visible_items(jobs, lambda job: (TOPIC, job.topic))
