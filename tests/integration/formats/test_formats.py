@@ -109,7 +109,9 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster, source: 
     asyncio.run(check())
     stored_level = max(contents.METADATA_LEVELS[source.release], MIN_METADATA_LEVEL)
     level = LATEST_METADATA_LEVEL if source.is_backup else stored_level
-    assert f"metadata level {level}" in command(recorded, "cluster describe")
+    described = command(recorded, "cluster describe")
+    assert f"metadata level {level}" in described
+    assert ("Kafka's defaults:" in described) == (contents.METADATA_LEVELS[source.release] < 8)
     assert "stock" in command(recorded, "groups list")
     command(recorded, "cluster check --wait 60s")
 
