@@ -86,7 +86,7 @@ class ListenerUnderTest:
         return MetadataImage(
             topics_by_name=topics,
             topics_by_id={each.topic_id: each for each in topics.values()},
-            metadata_level=7,
+            metadata_level=8,
             offset=IMAGE_OFFSET,
         )
 
@@ -218,7 +218,7 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
     assert found.epoch == IMAGE_OFFSET
     assert {each.name: each.max_version_level for each in found.finalized} == {
         "group.version": 1,
-        "metadata.version": 7,
+        "metadata.version": 8,
         "share.version": 1,
         "transaction.version": 2,
     }
@@ -234,7 +234,7 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
 
 def test_old_clients_get_no_supported_feature_that_begins_at_level_zero() -> None:
     announced = features(ListenerUnderTest().image, 3)
-    assert [(feature.name, feature.min_version) for feature in announced.supported] == [("metadata.version", 7)]
+    assert [(feature.name, feature.min_version) for feature in announced.supported] == [("metadata.version", 8)]
     assert announced.finalized == features(ListenerUnderTest().image, 4).finalized
 
 
