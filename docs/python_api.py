@@ -39,7 +39,7 @@ SECTIONS = {
     "RecordTooLargeError ClaimCheckError DeliveryTimeoutError TransactionAbortedError ProducerFencedError "
     "UnknownCommitError UnknownOutcomeError UndeliveredError UnreadableRecordsError MisplacedKeyError BufferFullError "
     "KeysWouldMoveError "
-    "ClosedError ForkedError NoOffsetError AppError ReplyError NoReplyError ErrorCode",
+    "ClosedError ForkedError NoOffsetError OpenTransactionError AppError ReplyError NoReplyError ErrorCode",
 }
 """The classes of each section, by their names below `ottla`."""
 

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from ottla.client.errors import MisplacedKeyError as MisplacedKeyError
     from ottla.client.errors import NoBrokerError as NoBrokerError
     from ottla.client.errors import NoOffsetError as NoOffsetError
+    from ottla.client.errors import OpenTransactionError as OpenTransactionError
     from ottla.client.errors import ProducerFencedError as ProducerFencedError
     from ottla.client.errors import RecordTooLargeError as RecordTooLargeError
     from ottla.client.errors import TlsError as TlsError
@@ -107,6 +108,7 @@ _HOMES = {
     "MisplacedKeyError": "ottla.client.errors",
     "NoBrokerError": "ottla.client.errors",
     "NoOffsetError": "ottla.client.errors",
+    "OpenTransactionError": "ottla.client.errors",
     "OffsetAndMetadata": "ottla.client.records",
     "OffsetSpec": "ottla.client.offsets",
     "OttlaError": "ottla.errors",

@@ -215,7 +215,8 @@ class SdkLogs:
             try:
                 if failures == POLL_FAILURES_MAX:
                     await self._replace_consumer()
-                records = await self._consumer.poll(FOLLOW_POLL_S)
+                # The last reader may have closed meanwhile.
+                records = await self._consumer.poll(FOLLOW_POLL_S) if self._readers else []
                 failures = 0
             except BaseException as error:
                 if not is_outage(error):

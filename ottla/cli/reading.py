@@ -14,8 +14,9 @@ import typer
 from ottla.cli.terminal import echo
 from ottla.client.consumer import FOREVER_S, Consumer
 from ottla.client.errors import ClientError, UnreadableRecordsError
-from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets, offsets_of
+from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets, log_ends, offsets_of
 from ottla.client.offsets import IsolationLevel, OffsetSpec
+from ottla.client.open_transactions import OpenTransactions
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import has_claim_check_url
 from ottla.common.wording import counted
@@ -107,7 +108,7 @@ class Reading(NamedTuple):
         with cancelled_by_sigterm() if self.group else nullcontext():
             async with consumer:
                 await self._begin(consumer)
-                ends = await EndOffsets.of(consumer) if self.exits_at_end else None
+                ends = await EndOffsets.of(consumer, _say) if self.exits_at_end else None
                 left = self.max_messages or math.inf
                 while left and not (ends is not None and await ends.are_reached()):
                     timeout_s = FOREVER_S if ends is None else END_POLL_S
@@ -121,8 +122,16 @@ class Reading(NamedTuple):
         if self.group:
             await consumer.subscribe([self.topic])
             return
-        offsets = await _start_offsets(consumer, await _chosen(consumer, self.topic, self.partitions), self.start)
-        _read_from(consumer, offsets)
+        partitions = await _chosen(consumer, self.topic, self.partitions)
+        if self.exits_at_end and self.start != "earliest" and self.isolation_level == "read_committed":
+            # The start may lie behind an open transaction, where no lookup finds it.
+            ends = await log_ends(consumer.view, partitions)
+            await (await OpenTransactions.before(consumer.view, ends, _say)).wait()
+        _read_from(consumer, await _start_offsets(consumer, partitions, self.start))
+
+
+def _say(message: str) -> None:
+    echo(f"ottla: {message}", err=True)
 
 
 def _read_from(consumer: Consumer, offsets: Mapping[TopicPartition, int]) -> None:
@@ -137,10 +146,8 @@ async def _chosen(consumer: Consumer, topic: str, partitions: Sequence[int]) -> 
     if not partitions:
         return known
     for partition in partitions:
-        if not 0 <= partition < len(known):
-            raise ClientError(
-                f"{topic} has {counted(len(known), 'partition')}, numbered from 0; there is no partition {partition}"
-            )
+        if (absence := consumer.view.absence(topic, partition)) is not None:
+            raise absence
     return [TopicPartition(topic, partition) for partition in partitions]
 
 

@@ -176,7 +176,12 @@ def consume(
         int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
     ] = None,
     exit_at_end: Annotated[
-        bool, typer.Option("--exit", "-e", help="Stop at the end of the topic. Fail if records had to be skipped.")
+        bool,
+        typer.Option(
+            "--exit",
+            "-e",
+            help="Stop at the end of the topic, after open transactions. Fail if records had to be skipped.",
+        ),
     ] = False,
     group: Group = "",
     key: Annotated[str, typer.Option("--key", help="Only records with this key.")] = "",

@@ -16,8 +16,10 @@ from ottla.client.errors import (
     UNREACHABLE,
     AuthenticationError,
     BrokerError,
+    ClientError,
     ClosedError,
     NoBrokerError,
+    NoPartitionError,
     TlsError,
     is_refusal,
     plain_reason,
@@ -27,6 +29,7 @@ from ottla.client.pushback import Pushbacks, pushback_s
 from ottla.client.security.client_config import BootstrapOrConfig, ClientConfig, default_config
 from ottla.client.security.tls_diagnosis import grpc_tls_problem
 from ottla.common.concurrency import run_until_first_ends, shielded
+from ottla.common.wording import counted
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb2_grpc
@@ -125,6 +128,17 @@ class ClusterView:
         """Return the last known id of a topic; "" if it does not exist, or is not known yet."""
         view = self.topics.get(topic)
         return "" if view is None else view.topic_id
+
+    def absence(self, topic: str, partition: int) -> ClientError | None:
+        """Return why the last metadata does not have a partition, if that is known."""
+        view = self.topics.get(topic)
+        if view is None:
+            return self.errors.get(topic)
+        if 0 <= partition < (count := len(view.leaders)):
+            return None
+        return NoPartitionError(
+            f"{topic} has {counted(count, 'partition')}, numbered from 0; there is no partition {partition}"
+        )
 
     def learn(self, topic: str, partition: int, hint: BrokerError) -> bool:
         """Apply a broker's hint about a new leader (KIP-951). Returns whether it was newer."""

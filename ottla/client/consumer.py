@@ -13,7 +13,7 @@ from ottla.client.background import Background
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
-from ottla.client.errors import ClientError, ClosedError, NoBrokerError
+from ottla.client.errors import ClientError, ClosedError, NoBrokerError, NoPartitionError
 from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets
 from ottla.client.fetching.last_poll import LastPoll
 from ottla.client.fetching.partition_reader import REFRESH_PAUSE_S, PartitionReader, PartitionRecords, Reset, Start
@@ -164,6 +164,16 @@ class Consumer:
         return self._require_group()
 
     @property
+    def view(self) -> ClusterView:
+        """Internal: the consumer's connections and metadata."""
+        return self._view
+
+    @property
+    def isolation_level(self) -> IsolationLevel:
+        """Internal: the setting of that name."""
+        return self._reader.isolation_level
+
+    @property
     def member_id(self) -> str:
         """Return the member id in the group, or "" without a membership."""
         return self._group.membership.state.member_id if self._group is not None else ""
@@ -270,7 +280,8 @@ class Consumer:
         """Read exactly these partitions.
 
         Args:
-            partitions: Pairs of a topic and a partition number.
+            partitions: Pairs of a topic and a partition number. If one does not exist, `poll` raises an error. But if
+                it was deleted meanwhile, or `start` is an offset, the consumer logs a warning and waits for it.
             start: Where new partitions begin: an offset, "earliest", "latest" or "committed". The default is
                 "committed" with a `group_id`, and "earliest" without.
 
@@ -283,7 +294,11 @@ class Consumer:
             self._require_group()
         if start is None:
             start = "earliest" if self._group is None else "committed"
-        self._reader.assign([TopicPartition(*partition) for partition in partitions], start)
+        assignment = [TopicPartition(*partition) for partition in partitions]
+        for topic, number in assignment:
+            if number < 0:
+                raise NoPartitionError(f"{topic} has no partition {number}: partitions are numbered from 0")
+        self._reader.assign(assignment, start)
 
     async def subscribe(
         self, topics: Sequence[str] | str | re.Pattern[str], *, listener: RebalanceListener | object | None = None
@@ -386,6 +401,11 @@ class Consumer:
         offset = self._reader.assigned(TopicPartition(*partition)).next_offset
         return offset if offset >= 0 else None
 
+    def position_in_topic(self, partition: TopicPartition, topic_id: str) -> int:
+        """Internal: return the position, or -1 if it is unknown or belongs to another topic of that name."""
+        position = self._reader.assigned(partition)
+        return position.next_offset if position.topic_id == topic_id else -1
+
     def lag(self, partition: tuple[str, int]) -> int | None:
         """Return the number of records up to the last known end, or None while that is not known yet.
 
@@ -471,6 +491,7 @@ class Consumer:
 
         Raises:
             BrokerError: A broker refuses the consumer.
+            ClientError: The consumer has neither a subscription nor assigned partitions.
             ClosedError: The consumer was stopped.
             UnreadableRecordsError: Records cannot be decoded; `seek` skips them.
         """
@@ -489,6 +510,7 @@ class Consumer:
         return await self._poll(timeout_s, lambda: self._reader.take_partitions(max_records))
 
     async def _poll[T](self, timeout_s: float, take: Callable[[], list[T]]) -> list[T]:
+        self.check_has_source()
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         self._polling(True, loop.time())
@@ -533,7 +555,12 @@ class Consumer:
         """Yield records as a loop over the consumer does, and stop when it has read what was there at the beginning.
 
         Some newer records may come, too. With a subscription, it also waits until the group has committed the
-        partitions of its other members. It does not wait for paused partitions.
+        partitions of its other members. It does not wait for paused partitions. It waits for the transactions that were
+        open at the beginning, and logs a warning about that.
+
+        Raises:
+            OpenTransactionError: Such a transaction has outlasted its timeout.
+            ClientError: A topic or partition does not exist, or is deleted meanwhile.
         """
         return self.last_poll.watch_loop(self._all_records(until_end=True))
 
@@ -573,6 +600,12 @@ class Consumer:
             if partition in self._reader.positions:
                 self._reader.seek(partition, offset)
         self.last_poll.note(())
+
+    def check_has_source(self) -> None:
+        """Internal: raise ClientError if a poll could never return a record."""
+        self._check_reading()
+        if not self._reader.positions and not (self._group is not None and self._group.subscribed):
+            raise ClientError("this consumer has no topics to read; call subscribe or assign first")
 
     # Internals.
 

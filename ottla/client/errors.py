@@ -213,6 +213,12 @@ class NoPartitionError(ClientError):
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
+class OpenTransactionError(ClientError):
+    """A transaction has outlasted its timeout, and keeps a reader from the end of a partition."""
+
+    code = ErrorCode.REQUEST_TIMED_OUT
+
+
 class BufferFullError(ClientError):
     """`buffer_memory` was full for `max_block_s`: the program sends records faster than the cluster accepts them."""
 

@@ -63,7 +63,9 @@ async def _find_once(
     for (topic, partition), spec_or_time in queries.items():
         leader = view.leader(topic, partition)
         if leader.node_id < 0:
-            raise view.errors.get(topic) or NoBrokerError(f"{topic}-{partition} has no leader at the moment")
+            raise view.errors.get(topic) or NoBrokerError(
+                str(view.absence(topic, partition) or f"{topic}-{partition} has no leader at the moment")
+            )
         request = by_node.setdefault(
             leader.node_id, pb.ListOffsetsRequest(isolation_level=ISOLATION_LEVELS[isolation_level])
         )

@@ -295,3 +295,34 @@ async def test_a_consumer_that_lives_within_an_except_block_commits_as_usual() -
             raise DatabaseError
         except DatabaseError:
             assert await committed_after(finishes, cluster) == 10
+
+
+async def test_a_consumer_without_topics_raises() -> None:
+    async with running() as cluster, ottla.Consumer(addresses(cluster), group_id="g") as consumer:
+        for read in (consumer.poll, consumer.poll_partitions, lambda: anext(consumer.until_end())):
+            with pytest.raises(ottla.ClientError, match="call subscribe or assign first"):
+                await read()
+            await consumer.subscribe("not-created-yet")
+            assert await consumer.poll(1) == []
+            await consumer.unsubscribe()
+        with pytest.raises(ottla.ClientError, match="numbered from 0"):
+            consumer.assign([(TOPIC, -1)])
+
+
+@pytest.mark.parametrize(("missing", "reason"), [((TOPIC, 7), "there is no partition 7"), (("other", 0), "other")])
+async def test_a_missing_partition_is_reported_and_delays_no_other(
+    missing: tuple[str, int], reason: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with running() as cluster, ottla.Consumer(addresses(cluster)) as consumer:
+        await cluster.publish("a")
+        consumer.assign([missing])
+        with pytest.raises(ottla.ClientError, match=reason):
+            await consumer.poll(1)
+        consumer.assign([])
+        consumer.assign([missing, PARTITIONS[0]], start=0)
+        assert [record.value for record in await consumer.poll(1)] == [b"a"]
+        assert await consumer.poll(10) == []
+        assert reason in str(consumer.last_error)
+        assert caplog.text.count("the consumer waits for") == 1
+        with pytest.raises(ottla.ClientError, match=reason):
+            await anext(consumer.until_end())

@@ -32,6 +32,8 @@ class ReadPosition(msgspec.Struct):
     """The offset that was outside the log, until the lookup has found where to continue."""
     topic_id: str = ""
     """The topic that the offsets belong to; "" until the first lookup or fetch. It never changes afterwards."""
+    missing_since_s: float | None = None
+    """Since when the metadata lacks the partition; infinite once that is reported."""
 
     def end_subscription(self) -> None:
         """Accept no more data until there is a new subscription."""

@@ -8,6 +8,7 @@ same without a group. Until then, all offsets that the program knows, seeks or c
 
 import asyncio
 import logging
+import math
 import random
 import threading
 from collections import deque
@@ -52,6 +53,8 @@ SILENCE_S = 0.5
 """After this time without records from a leader, check whether it still leads, and repeat that as often."""
 IDLE_S, IDLE_CHECK_S = 5.0, 1.0
 """After the first time without records, check only at the second interval: a cluster may have many idle consumers."""
+MISSING_S = 2.0
+"""After this time, an assigned partition that does not exist is reported."""
 
 Reset = Literal["earliest", "latest", "error"]
 Start = Literal["earliest", "latest", "committed"] | int
@@ -169,15 +172,38 @@ class PartitionReader:
             elif self._committed is not None:
                 new.committed = True
             else:
-                self._start_without_offset(topic_partition, new, "the topic was deleted and created again")
+                self._start_without_offset(
+                    topic_partition, new, "the topic was deleted and created again, so there is no position"
+                )
 
     def _has_other_id(self, topic: str, position: ReadPosition) -> bool:
         return bool(position.topic_id) and self._view.topic_id(topic) not in ("", position.topic_id)
 
-    def _is_in_known_topic(self, topic: str, position: ReadPosition) -> bool:
-        """Return whether the view describes the position's topic. A new position gets its topic id here."""
+    def _is_known(self, topic_partition: TopicPartition, position: ReadPosition) -> bool:
+        """Return whether the view describes the position's partition. A new position gets its topic id here."""
+        topic = topic_partition.topic
+        if (absence := self._view.absence(*topic_partition)) is not None:
+            self._report_absence(topic_partition, position, absence)
+            return False
+        if getattr(self._errors.get(topic_partition), "code", None) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            del self._errors[topic_partition]
         position.topic_id = position.topic_id or self._view.topic_id(topic)
+        position.missing_since_s = None
         return topic in self._view.topics and not self._has_other_id(topic, position)
+
+    def _report_absence(self, topic_partition: TopicPartition, position: ReadPosition, error: ClientError) -> None:
+        """Raise for what is probably a wrong name. A topic that was deleted may return, so the consumer waits."""
+        self.last_error, now_s = error, asyncio.get_running_loop().time()
+        if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            if not error.retriable:
+                self.fail(error)
+        elif not position.topic_id and position.next_offset < 0:
+            self.fail(error, topic_partition)
+        elif position.missing_since_s is None:
+            position.missing_since_s = now_s
+        elif now_s > position.missing_since_s + MISSING_S:
+            position.missing_since_s = math.inf
+            log.warning("the consumer waits for %s-%d: %s", *topic_partition, error)
 
     def rewind(self, *, to_committed: bool = False) -> None:
         """Return the uncommitted records again.
@@ -475,7 +501,7 @@ class PartitionReader:
             for topic_partition in lost
             if (position := self.positions.get(topic_partition)) is not None
             and position.next_offset < 0
-            and self._is_in_known_topic(topic_partition.topic, position)
+            and self._is_known(topic_partition, position)
         }
         try:
             await self._look_up_committed(
@@ -519,7 +545,7 @@ class PartitionReader:
         elif self.positions.get(topic_partition) is position:
             self.fail(
                 NoOffsetError(
-                    f"{topic_partition.topic}-{topic_partition.partition} has no position, because {reason}, and "
+                    f"{reason} for {topic_partition.topic}-{topic_partition.partition}, and "
                     "auto_offset_reset is 'error': call seek, or use 'earliest' or 'latest'"
                 ),
                 topic_partition,
@@ -535,7 +561,7 @@ class PartitionReader:
         refusal = self._view.errors.get(topic_partition.topic)
         if refusal is not None and refusal.code in DENIALS:
             self.fail(refusal)
-        if not self._is_in_known_topic(topic_partition.topic, position):
+        if not self._is_known(topic_partition, position):
             self._needs_subscription.set()
             self.arrived.set()
             return

@@ -27,28 +27,35 @@ async def fetch_once(view: ClusterView, topic_partition: TopicPartition, offset:
 
 
 async def fetch_batches(
-    view: ClusterView, topic_partition: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
+    view: ClusterView,
+    topic_partition: TopicPartition,
+    offset: int,
+    max_bytes: int,
+    isolation_level: IsolationLevel,
+    topic_id: str = "",
 ) -> pb.PartitionFetched:
-    """Like `fetch_once`, but return the leader's answer without decoding its batches."""
-    return await retry_while_unavailable(
-        view, [topic_partition.topic], lambda: _fetch(view, topic_partition, offset, max_bytes, isolation_level)
+    """Like `fetch_once`, but return the leader's answer without decoding its batches. With `topic_id`, a topic that was
+    created again refuses the fetch.
+    """
+    partition = pb.FetchPartition(
+        topic=topic_partition.topic,
+        partition=topic_partition.partition,
+        offset=offset,
+        max_bytes=max_bytes,
+        topic_id=topic_id,
     )
+    request = pb.FetchRequest(
+        partitions=[partition], max_bytes=max_bytes, isolation_level=ISOLATION_LEVELS[isolation_level]
+    )
+    return await retry_while_unavailable(view, [topic_partition.topic], lambda: _fetch(view, topic_partition, request))
 
 
-async def _fetch(
-    view: ClusterView, topic_partition: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
-) -> pb.PartitionFetched:
+async def _fetch(view: ClusterView, topic_partition: TopicPartition, request: pb.FetchRequest) -> pb.PartitionFetched:
     leader = view.leader(*topic_partition)
     if leader.node_id < 0:
         raise view.errors.get(topic_partition.topic) or NoBrokerError(
             f"{topic_partition.topic}-{topic_partition.partition} has no leader at the moment"
         )
-    partition = pb.FetchPartition(
-        topic=topic_partition.topic, partition=topic_partition.partition, offset=offset, max_bytes=max_bytes
-    )
-    request = pb.FetchRequest(
-        partitions=[partition], max_bytes=max_bytes, isolation_level=ISOLATION_LEVELS[isolation_level]
-    )
     reply = await view.ask_log(lambda stub, timeout: stub.Fetch(request, timeout=timeout), node_id=leader.node_id)
     fetched = reply.partitions[0]
     if fetched.HasField("error"):

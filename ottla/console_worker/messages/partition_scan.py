@@ -46,11 +46,17 @@ class PartitionScan(ABC):
         self.topic_partition = topic_partition
         self.matches: deque[ConsumerRecord] = deque()
         self._context = context
+        self._topic_id = context.view.topic_id(topic_partition.topic)
         self._start = start
         self._end = end
         self._reached_ms: int | None = None
         self._fetched_end = start
         self._fetch_bytes = FETCH_BYTES_MIN
+
+    @property
+    def end(self) -> int:
+        """The offset behind the unread ones."""
+        return self._end
 
     @property
     def unread(self) -> int:
@@ -79,7 +85,9 @@ class PartitionScan(ABC):
         """Return records from an offset on. After the last one, `_fetched_end` says where to continue."""
         view = self._context.view
         try:
-            fetched = await fetch_batches(view, self.topic_partition, offset, self._fetch_bytes, "read_uncommitted")
+            fetched = await fetch_batches(
+                view, self.topic_partition, offset, self._fetch_bytes, "read_uncommitted", self._topic_id
+            )
         except BrokerError as error:
             if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise

@@ -13,7 +13,7 @@ from ottla.cluster.console.worker_protocol import WorkerSettings
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.security.caller import Caller
 from ottla.common.commands import command_line
-from ottla.console_worker.messages.labeled_records import LABELS
+from ottla.console_worker.messages.labeled_records import AbortedRecord, PendingRecord
 from ottla.console_worker.messages.record_files import FILES, CsvFile, DecodedFile
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.record_viewer import PREVIEW, RecordView, RecordViewer
@@ -112,7 +112,9 @@ class MessageSearchOperations:
 
     @route("GET", "/topics/{topic}/messages/download")
     async def download_messages(self, caller: Caller, request: MessageDownloadRequest) -> Download:
-        """Return the matches of a search as JSON lines or CSV. The download fails if a record is unreadable."""
+        """Return the matches of a search as JSON lines or CSV. The download waits for open transactions, up to their
+        timeout. It fails if one does not end, or if a record is unreadable.
+        """
         if not self._may_download:
             raise DownloadRefusedError(
                 "downloads are switched off (console.download.enable): use "
@@ -127,13 +129,22 @@ class MessageSearchOperations:
         matcher = RecordMatcher(request, self._viewer)
         yield_budget = YieldBudget()
         async with self._open_scan(caller, request, matcher) as scan:
+            transactions = await scan.open_transactions()
+            if transactions.first_offsets:
+                # The wait may be longer than a response may take to begin.
+                yield b""
+                await transactions.wait()
             left = request.limit
             chunk = bytearray(file.first_line)
             while True:
                 for record in await scan.take_matches(left):
-                    if type(record) in LABELS:
-                        # A file has no labels, so it has only committed records.
+                    # A file has no labels, so it has only committed records.
+                    if type(record) is AbortedRecord:
                         continue
+                    if type(record) is PendingRecord:
+                        raise DownloadRefusedError(
+                            "the file would lack records, because a leader has changed: try again"
+                        )
                     await self._viewer.load_schemas(record)
                     chunk += file.encode_line(record)
                     left -= 1

@@ -7,6 +7,7 @@ from typing import Self
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError, NoPartitionError
 from ottla.client.offsets import OffsetSpec, find_offsets
+from ottla.client.open_transactions import OpenTransactions
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.common.wording import counted
 from ottla.console_worker.messages.partition_scan import BackwardScan, ForwardScan, PartitionScan, ScanContext
@@ -21,8 +22,11 @@ MATCHES_PER_STEP = 200
 class TopicScan:
     """Returns the matches of one request. Those of one partition are in the order of their offsets."""
 
-    def __init__(self, scans: Sequence[PartitionScan], ends: dict[int, int], partition_count: int) -> None:
+    def __init__(
+        self, view: ClusterView, scans: Sequence[PartitionScan], ends: dict[int, int], partition_count: int
+    ) -> None:
         """`ends` has the end offsets of the selected partitions when the scan began."""
+        self._view = view
         self.ends = ends
         self.partition_count = partition_count
         self.total = sum(scan.unread for scan in scans)
@@ -59,7 +63,7 @@ class TopicScan:
             )
             for partition in partitions
         ]
-        return cls(scans, latest, count)
+        return cls(view, scans, latest, count)
 
     @property
     def is_finished(self) -> bool:
@@ -70,6 +74,10 @@ class TopicScan:
     def unread(self) -> int:
         """The number of offsets that are left."""
         return sum(scan.unread for _, _, scan in self._heap)
+
+    async def open_transactions(self) -> OpenTransactions:
+        """Find the transactions that make unread records pending. Raises OttlaError."""
+        return await OpenTransactions.before(self._view, {scan.topic_partition: scan.end for _, _, scan in self._heap})
 
     @property
     def positions(self) -> dict[int, int]:

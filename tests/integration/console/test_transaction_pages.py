@@ -39,7 +39,7 @@ def test_records_are_labeled_and_a_waiting_group_names_the_transaction(cluster: 
             raise KeyError
         with producer.transaction() as tx:
             tx.send("orders", b"cherry").result()
-            download = page.request.get(f"http://{address}/api/v1/topics/orders/messages/download")
+            download = page.request.get(f"http://{address}/api/v1/topics/orders/messages/download?to_offset=3")
             assert download.json()["value"] == "apple"
             tab.visit(address, "/groups/billing")
             expect(page.get_by_text("wait for transaction payments-1 of producer")).to_be_visible()

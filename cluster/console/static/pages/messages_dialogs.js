@@ -69,6 +69,7 @@ export function DownloadDialog({ url, selection, onClose }) {
   }
   return html`<${FormDialog} title="Download records" submit="Download" onSubmit=${download} onClose=${onClose}>
     <p>The file contains the records that match the search, ${order} first, including those that the list does not show yet.</p>
+    <p>If some records are pending, the download waits until their transaction has ended or timed out.</p>
     <div class="fields">
       <${Field} as="select" name="file_format" label="File" onChange=${(event) => setFormat(event.target.value)}>
         <option value="jsonl">Exact records, for ottla produce --records</option>
