@@ -2,14 +2,13 @@
 
 import asyncio
 import logging
-from collections import defaultdict
 from collections.abc import Awaitable, Hashable, Sequence
 from contextlib import aclosing
 from itertools import batched
 from typing import NamedTuple
 
 from ottla.common.concurrency import run_until_first_ends, wait_for_event
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import OttlaError
 from ottla.records.record import Record
 from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import (
@@ -27,8 +26,8 @@ from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RecordLocation
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
-from ottla.retries.log_cleaner import LogCleaner
-from ottla.retries.ports import DueClock, OffsetCommits, RecordGoneError
+from ottla.retries.log_cleaner import CopyRefusedError, LogCleaner
+from ottla.retries.ports import DueClock, OffsetCommits, RecordGoneError, refuses_record
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.retries.retry_log import RetryLog
 from ottla.retries.wakeups import Wakeups
@@ -39,41 +38,8 @@ REFUSED_PAUSE_S = 60.0
 
 FOLLOWED = FailureReason(message="an earlier record of its key is a dead letter")
 NEVER_RETURNED = FailureReason(message="its process ended each time it was handled")
-_RECORD_ERRORS = {
-    ErrorCode.MESSAGE_TOO_LARGE,
-    ErrorCode.RECORD_LIST_TOO_LARGE,
-    ErrorCode.INVALID_RECORD,
-    ErrorCode.INVALID_TIMESTAMP,
-    ErrorCode.POLICY_VIOLATION,
-}
 
-
-def refuses_record(error: OttlaError) -> bool:
-    """Return whether the cluster refuses this record, while it may accept others."""
-    return error.code in _RECORD_ERRORS
-
-
-class RefusedWrites:
-    """Keeps refused writes and all later ones of their keys, in their order, so that other keys continue."""
-
-    def __init__(self) -> None:
-        self._actions: defaultdict[Hashable, list[RetryAction]] = defaultdict(list)
-
-    def __contains__(self, key: Hashable) -> bool:
-        return key in self._actions
-
-    def __bool__(self) -> bool:
-        return bool(self._actions)
-
-    def add(self, key: Hashable, action: RetryAction) -> None:
-        """Keep a write. `key` is that of its record, or a unique value for a record without one."""
-        self._actions[key].append(action)
-
-    def take(self) -> list[RetryAction]:
-        """Return all writes, to try them again."""
-        writes = [action for actions in self._actions.values() for action in actions]
-        self._actions.clear()
-        return writes
+type _Append = StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters
 
 
 class ClaimedPartition(NamedTuple):
@@ -106,6 +72,7 @@ class ActionWriter:
         self._cleaner = LogCleaner(self._engine, retry_log, dead_letters, positions, clock)
         self._limited_log = limited_log
         self._changed = changed
+        self._clock = clock
         self.reasons: dict[int, FailureReason] = {}
         """Why each record was given up, by offset, until its dead letter is written."""
         self._to_write = asyncio.Event()
@@ -114,7 +81,8 @@ class ActionWriter:
         """The source offset of each key's last record whose copy was sent to the retry log and is not confirmed."""
         self._unresolved: dict[bytes, int] = {}
         """Likewise for the records that have succeeded."""
-        self._refused = RefusedWrites()
+        self._refused: dict[bytes | int, list[StoreForRetry | SendToDeadLetters]] = {}
+        """Refused copies and all later ones of their keys, in their order, so that other keys continue."""
         self.written = 0
         """How many of the engine's actions are stored under our claim, or were refused."""
         self._settled = asyncio.Event()  # Set whenever `written` grows, and when `run` ends.
@@ -131,11 +99,6 @@ class ActionWriter:
     def wake(self) -> None:
         """Write the engine's new actions."""
         self._to_write.set()
-
-    @property
-    def has_refused(self) -> bool:
-        """Whether writes wait because the cluster has refused them."""
-        return bool(self._refused)
 
     async def settle(self) -> bool:
         """Wait until no action is left. Returns False if `run` has ended."""
@@ -176,14 +139,29 @@ class ActionWriter:
 
     async def _write(self) -> None:
         """Write the engine's actions, and between them the portions of a cleaning."""
+        now_s = asyncio.get_running_loop().time
+        retry_s = clean_s = 0.0  # When refused writes are tried again, and when the next cleaning may begin.
         while True:
-            if not await wait_for_event(self._to_write, REFUSED_PAUSE_S if self._refused else None):
-                await self._write_actions(self._refused.take())
+            if not self._refused:
+                await self._to_write.wait()
+                retry_s = now_s() + REFUSED_PAUSE_S
+            elif now_s() >= retry_s or not await wait_for_event(self._to_write, retry_s - now_s()):
+                retry_s, refused, self._refused = now_s() + REFUSED_PAUSE_S, self._refused, {}
+                await self._write_actions([action for actions in refused.values() for action in actions])
             await self._write_new_actions()
-            if self._cleaner.is_due:
-                async with aclosing(self._cleaner.clean()) as portions:
-                    async for _ in portions:
-                        await self._write_new_actions()
+            if self._cleaner.is_due and now_s() >= clean_s and not await self._clean():
+                clean_s = now_s() + REFUSED_PAUSE_S
+
+    async def _clean(self) -> bool:
+        """Returns False if the cluster refuses a copy."""
+        try:
+            async with aclosing(self._cleaner.clean()) as portions:
+                async for _ in portions:
+                    await self._write_new_actions()
+        except CopyRefusedError as error:
+            self._limited_log.write(logging.WARNING, "the retry log cannot be cleaned now: %s", error)
+            return False
+        return True
 
     async def _write_new_actions(self) -> None:
         """Write in order, many at a time."""
@@ -195,20 +173,34 @@ class ActionWriter:
             self.written += len(actions)
             self._settled.set()
             self._changed.set()
+        if self._refused:
+            await self._write_actions(self._cancel_refused_copies())
         if self._engine.has_actions:
             self._to_write.set()
 
+    def _cancel_refused_copies(self) -> list[RetryAction]:
+        """Let keys continue in memory where the engine can do without their copies. Returns their other writes."""
+        others: list[RetryAction] = []
+        for key, actions in tuple(self._refused.items()):
+            copies = {action.offset for action in actions if isinstance(action, StoreForRetry)}
+            if copies and self._engine.cancel_copies(key, copies, self._clock.now_ms()):
+                others += (action for action in self._refused.pop(key) if not isinstance(action, StoreForRetry))
+                self._changed.set()
+        return others
+
     async def _write_actions(self, actions: Sequence[RetryAction]) -> None:
-        sent: list[tuple[RetryAction, Awaitable[int]]] = []
+        sent: list[tuple[_Append, Awaitable[int]]] = []
         for action in actions:
             if isinstance(action, CollectDeadLetters):
                 # This includes dead letters that are still being written.
                 await self._confirm(sent)
                 await self._collect_dead_letters(action)
+            elif isinstance(action, StoreAttempt | ResolveRetry):
+                sent.append((action, await self._send(action)))
             elif isinstance(action, StoreForRetry) and not self._engine.needs(action.offset):
                 continue  # Its copy was refused, and then its call has succeeded.
-            elif self._is_behind_refused(action):
-                self._refused.add(self._engine.key_of(action.offset), action)
+            elif self._refused and (key := self._engine.key_of(action.offset)) in self._refused:
+                self._refused[key].append(action)
             else:
                 try:
                     sent.append((action, await self._send(action)))
@@ -216,63 +208,62 @@ class ActionWriter:
                     self._refuse(action, error)
         await self._confirm(sent)
 
-    def _is_behind_refused(self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> bool:
-        # A resolution depends on no refused write, and an acknowledgement may be confirmed right after it.
-        is_free = not self._refused or isinstance(action, ResolveRetry)
-        return not is_free and self._engine.key_of(action.offset) in self._refused
-
-    def _refuse(
-        self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters, error: OttlaError
-    ) -> None:
-        """Have the record's key wait if the cluster refuses this record. Raises other errors."""
+    def _refuse(self, action: StoreForRetry | SendToDeadLetters, error: OttlaError) -> None:
+        """Keep a copy that the cluster refuses. Raises other errors."""
         if not refuses_record(error):
             raise error
-        self._refused.add(self._engine.key_of(action.offset), action)
-        self._limited_log.write(
-            logging.ERROR,
-            "the record at %d cannot be copied to the %s, so its key waits, and others continue. The copy is tried "
-            "again every minute: %s",
-            action.offset,
-            "dead letters" if isinstance(action, SendToDeadLetters) else "retry log",
-            error,
-        )
+        self._refused.setdefault(self._engine.key_of(action.offset), []).append(action)
+        outcome = "retry log, so it stays in memory, and holds back the committed offset"
+        if isinstance(action, SendToDeadLetters):
+            outcome = "dead letters, so its key waits, and others continue. The copy is tried again every minute"
+        text = "the record at %d cannot be copied to the %s: %s"
+        self._limited_log.write(logging.ERROR, text, action.offset, outcome, error)
 
-    async def _confirm(self, sent: list[tuple[RetryAction, Awaitable[int]]]) -> None:
+    async def _confirm(self, sent: list[tuple[_Append, Awaitable[int]]]) -> None:
         # The keys with a refused copy. Their later copies name that one in `after`, so they do not count.
-        incomplete: set[Hashable] = set()
+        incomplete: set[bytes | int] = set()
+        # A refusal fails the whole batch and those behind it, so records without a payload are sent again alone.
+        again: list[StoreAttempt | ResolveRetry] = []
         for action, offset in sent:
-            assert not isinstance(action, CollectDeadLetters)
             try:
                 at = await offset
             except OttlaError as error:
+                if isinstance(action, StoreAttempt | ResolveRetry):
+                    if not refuses_record(error):
+                        raise
+                    again.append(action)
+                    continue
                 self._refuse(action, error)
                 if isinstance(action, StoreForRetry):
                     incomplete.add(self._engine.key_of(action.offset))
                 continue
-            if (
-                incomplete
-                and isinstance(action, StoreForRetry)
-                and (key := self._engine.key_of(action.offset)) in incomplete
-            ):
-                self._refused.add(key, action)
-                continue
-            if isinstance(action, ResolveRetry):
-                self._written_to = at
-            elif isinstance(action, SendToDeadLetters):
-                self.reasons.pop(action.offset, None)
-                if self._health is not None:
-                    self._health.given_up += 1
-            if isinstance(action, StoreAttempt) and action.begins:
-                # A member that has lost the partition is fenced here, and handles no more records of the retry log.
-                await self._retry_log.until_seen(at)
-            self._engine.on_write(action, at)
-            self.release_if_stored(action.offset)
-            self._changed.set()
+            if incomplete and isinstance(action, StoreForRetry) and self._engine.key_of(action.offset) in incomplete:
+                self._refused[self._engine.key_of(action.offset)].append(action)
+            elif again and isinstance(action, StoreAttempt | ResolveRetry):
+                again.append(action)  # It must be the last word about its record and its key.
+            else:
+                await self._on_stored(action, at)
         sent.clear()
         self._unconfirmed.clear()
         self._unresolved.clear()
+        for action, offset in [(action, await self._send(action)) for action in again]:
+            await self._on_stored(action, await offset)
 
-    async def _send(self, action: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> Awaitable[int]:
+    async def _on_stored(self, action: _Append, at: int) -> None:
+        if isinstance(action, ResolveRetry):
+            self._written_to = at
+        elif isinstance(action, SendToDeadLetters):
+            self.reasons.pop(action.offset, None)
+            if self._health is not None:
+                self._health.given_up += 1
+        elif isinstance(action, StoreAttempt) and action.begins:
+            # A member that has lost the partition is fenced here, and handles no more records of the retry log.
+            await self._retry_log.until_seen(at)
+        self._engine.on_write(action, at)
+        self.release_if_stored(action.offset)
+        self._changed.set()
+
+    async def _send(self, action: _Append) -> Awaitable[int]:
         match action:
             case StoreForRetry(offset, tries):
                 mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, FROM_SOURCE, tries)

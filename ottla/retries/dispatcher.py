@@ -241,7 +241,7 @@ class Dispatcher:
     @property
     def is_unblocking(self) -> bool:
         """Whether a limit holds records back that will not do so for long."""
-        return self._engine.unblock_ms != NEVER_MS and not self._writer.has_refused
+        return self._engine.is_unblocking
 
     @property
     def next_batch_size(self) -> int:

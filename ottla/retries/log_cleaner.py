@@ -2,12 +2,13 @@
 
 from collections.abc import AsyncGenerator, Awaitable, Iterator
 
+from ottla.errors import OttlaError
 from ottla.retries.core.dead_letter_records import DeadLetterVerdict
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.log_cleaning import RewrittenRecord, rewriting_steps
 from ottla.retries.core.retry_log_state import RecordLocation
 from ottla.retries.dead_letter_topic import DeadLetterTopic
-from ottla.retries.ports import DueClock, OffsetCommits
+from ottla.retries.ports import DueClock, OffsetCommits, refuses_record
 from ottla.retries.record_lookup import size_of
 from ottla.retries.retry_log import RetryLog
 
@@ -17,6 +18,10 @@ RECORDS_PER_WAITING = 3
 """The log may have this many further records for each one that waits, because a cleaning copies all of those."""
 PORTION_RECORDS, PORTION_BYTES = 500, 4 << 20
 """The engine's own writes, and so the acknowledgements, wait for one portion at most."""
+
+
+class CopyRefusedError(OttlaError):
+    """The cleaning has ended without deleting anything, for example on a full disk."""
 
 
 class LogCleaner:
@@ -47,7 +52,7 @@ class LogCleaner:
         return self._retry_log.length - RECORDS_PER_WAITING * self._engine.waiting > CLEAN_MIN
 
     async def clean(self) -> AsyncGenerator[None]:
-        """Clean the log. It yields whenever the caller may write to the log."""
+        """Clean the log. It yields whenever the caller may write to the log. Raises CopyRefusedError."""
         engine, retry_log = self._engine, self._retry_log
         if not await self._positions.commit(engine.position(self._clock.now_ms())):
             return
@@ -82,7 +87,12 @@ class LogCleaner:
                 sent.append((copy, stored))
         at = -1
         for copy, stored in sent:
-            at = await stored
+            try:
+                at = await stored
+            except OttlaError as error:
+                if refuses_record(error):
+                    raise CopyRefusedError(str(error)) from error
+                raise
             if copy.place is not None:
                 self._engine.on_copy_moved(copy.mark.offset, copy.place, RecordLocation(at))
         await self._retry_log.until_seen(at)

@@ -20,6 +20,20 @@ class FencedError(OttlaError):
     code = ErrorCode.FENCED_INSTANCE_ID
 
 
+_RECORD_ERRORS = {
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.POLICY_VIOLATION,
+}
+
+
+def refuses_record(error: OttlaError) -> bool:
+    """Return whether the cluster refuses this record, while it may accept others."""
+    return error.code in _RECORD_ERRORS
+
+
 class NewRecord(NamedTuple):
     """A record to append. timestamp_ms: None for now."""
 

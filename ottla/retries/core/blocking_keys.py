@@ -16,6 +16,8 @@ from ottla.retries.core.source_progress import SourceProgress
 
 WATCH_MS, ADVANCE_MIN = 250, 250
 """A partition is blocked if its position advances by fewer offsets in this time. That also bounds what copies cost."""
+REFUSED_PAUSE_MS = 10_000
+"""After the cluster has refused a copy, as on a full disk, the limits hold for this long."""
 
 
 class BlockingKeys:
@@ -28,12 +30,26 @@ class BlockingKeys:
         self.check_ms = NEVER_MS
         """When the present watch ends."""
         self._watched_from = 0  # The position at its beginning.
+        self._paused_until_ms = 0
+
+    @property
+    def is_watching(self) -> bool:
+        """Whether the partition is at a limit that will not hold for long."""
+        return self._paused_until_ms < self.check_ms < NEVER_MS
+
+    def pause(self, now_ms: int) -> None:
+        """Note that a copy was refused."""
+        self._paused_until_ms = now_ms + REFUSED_PAUSE_MS
 
     def on_idle(self, limit: QueueLimit | None, now_ms: int) -> None:
         """Note that a client could take a record, and gets none. `limit` is the reason, if it is one."""
         if limit not in (QueueLimit.RANGES, QueueLimit.READ_AHEAD):
             self.check_ms = NEVER_MS
             return
+        if now_ms < self._paused_until_ms <= now_ms + REFUSED_PAUSE_MS:
+            self.check_ms = self._paused_until_ms
+            return
+        self._paused_until_ms = 0
         if self.check_ms != NEVER_MS and self.check_ms - WATCH_MS <= now_ms < self.check_ms:
             return
         if self.check_ms != NEVER_MS and self._progress.first_unfinished - self._watched_from < ADVANCE_MIN:

@@ -42,7 +42,7 @@ These must never happen:
 """
 
 from collections import deque
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Container, Hashable, Iterator, Sequence
 from heapq import nsmallest
 
 from ottla.retries.core.actions import (
@@ -259,6 +259,11 @@ class RetryEngine:
     def unblock_ms(self) -> int:
         """When `begin_call` may move keys that hold others back, if it is called then."""
         return self._blocking.check_ms
+
+    @property
+    def is_unblocking(self) -> bool:
+        """Whether a limit holds records back that will not do so for long."""
+        return self._blocking.is_watching
 
     @property
     def limit(self) -> QueueLimit | None:
@@ -577,6 +582,12 @@ class RetryEngine:
             case SendToDeadLetters():
                 self._health.forget(self._key_identity(record))
                 self._moves.on_dead_letter_written(record, follows=action.follows)
+
+    def cancel_copies(self, key: bytes | int, refused: Container[int], now_ms: int) -> bool:
+        """Keep the records of a key in memory, because their copies were refused. Returns whether that is possible."""
+        self._blocking.pause(now_ms)
+        queue = self._records.known_queue(key)
+        return queue is None or self._moves.cancel_copies(queue, refused)
 
     def on_copy_moved(self, offset: int, before: RecordLocation, place: RecordLocation) -> None:
         """Record that a record was copied within the retry log."""

@@ -1,6 +1,6 @@
 """Moves records between the source, the retry log and the dead letters, so that each key keeps its order."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from itertools import takewhile
 
 from ottla.retries.core.attempts import NOT_YET, UNTRIED
@@ -99,6 +99,17 @@ class RecordMoves:
             if queue.records and not queue.uses_retry_log and queue.after_dead_letter is None and is_chosen(queue):
                 queue.uses_retry_log = True
                 self.store_and_schedule(queue)
+
+    def cancel_copies(self, queue: KeyQueue, refused: Container[int]) -> bool:
+        """Let a key continue in memory, unless it has other copies on their way, or one that a dead letter needs."""
+        copying = [record for record in queue.records if record.stage is COPYING]
+        if any(record.offset not in refused or record.state is GIVEN_UP for record in copying):
+            return False
+        for record in copying:
+            record.stage = IN_MEMORY
+        queue.uses_retry_log = False
+        self.schedule(queue)
+        return True
 
     def schedule(self, queue: KeyQueue) -> None:
         """Schedule the first record of a key, or send all its records to the dead letters if the key is closed."""

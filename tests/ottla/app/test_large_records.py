@@ -47,7 +47,7 @@ def test_only_the_key_of_a_record_that_cannot_be_copied_waits(
         test.send("orders", [("ann", "large"), ("ann", "next"), *((f"customer {n}", "small") for n in range(20))])
         test.advance("1s")
         assert len(calls) == 21
-        assert "so its key waits, and others continue" in caplog.text
+        assert ("so its key waits" if topic == "billing.dead-letters" else "so it stays in memory") in caplog.text
         assert "a record is larger than the limit" in caplog.text
         refuses[0] = False
         test.run(asyncio.sleep(0.2))

@@ -79,6 +79,17 @@ def test_each_key_keeps_its_order_while_a_node_moves_those_that_block(rebalances
             raise AssertionError(f"seed {seed}: {error}") from None
 
 
+@pytest.mark.parametrize(("on_node", "together"), [(True, False), (False, False), (False, True)])
+def test_each_key_keeps_its_order_although_copies_are_refused(on_node: bool, together: bool) -> None:
+    for seed in seeds(40):
+        world = World(seed, RETRY, zombies_work=False, together=together, on_node=on_node, refuses_copies=True)
+        try:
+            world.run(6)
+            check(world)
+        except AssertionError as error:
+            raise AssertionError(f"seed {seed}: {error}") from None
+
+
 @pytest.mark.parametrize("after", AfterExhaustion)
 @pytest.mark.parametrize("rebalances", [0, 6])
 def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterExhaustion) -> None:

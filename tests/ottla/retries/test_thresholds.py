@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from ottla import App, Message
+from ottla import App, DeadLetter, Message
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries.action_writer import REFUSED_PAUSE_S
@@ -132,7 +132,7 @@ async def test_large_records_that_wait_survive_a_cleaning_and_a_restart() -> Non
 
 
 @pytest.mark.virtual_time
-async def test_a_refused_copy_is_written_a_minute_later() -> None:
+async def test_a_refused_dead_letter_is_written_a_minute_later_also_in_a_busy_partition() -> None:
     class TooLargeError(OttlaError):
         code = ErrorCode.MESSAGE_TOO_LARGE
 
@@ -147,11 +147,13 @@ async def test_a_refused_copy_is_written_a_minute_later() -> None:
         return await send(topic, partition, record)
 
     @app.listen("orders", retry=Retry(backoff="1h"))
-    async def handle(_: Message) -> None:
-        raise ConnectionError
+    async def handle(message: Message) -> None:
+        raise DeadLetter("no") if message.value == b"large" else ConnectionError
 
     cluster.send = refuse_first_copy
     await app.serve(cluster)
-    await asyncio.sleep(3 * REFUSED_PAUSE_S)
+    for number in range(6):
+        await asyncio.sleep(REFUSED_PAUSE_S / 2.5)
+        cluster.append("orders", 0, NewRecord(b"%d" % number, b"other", ()))
     await app.stop()
     assert [each_s - copies_s[0] for each_s in copies_s] == pytest.approx([0, REFUSED_PAUSE_S])

@@ -176,6 +176,8 @@ class Owner:
         if isinstance(act, CollectDeadLetters):
             self._gather(act)
             return
+        if isinstance(act, StoreForRetry) and world.refuses_copies and world.rng.random() < 0.2 and self._refuse(act):
+            return
         record, at = world.source[act.offset], 0
         match act:
             case StoreForRetry(offset, tries):
@@ -197,6 +199,16 @@ class Owner:
                 assert is_due, f"record {offset} was given up, but nothing is wrong"
                 world.dead_letters.append(DeadLetterCopy(offset, record.key))
         self.engine.on_write(act, at)
+
+    def _refuse(self, copy: StoreForRetry) -> bool:
+        """Refuse a copy and the later ones of its key, unless the engine needs them."""
+        key_of = self.engine.key_of
+        later = [act for act in self.appending if isinstance(act, StoreForRetry)]
+        later = [act for act in later if key_of(act.offset) == key_of(copy.offset)]
+        if not self.engine.cancel_copies(key_of(copy.offset), {act.offset for act in (copy, *later)}, 0):
+            return False
+        self.appending = deque(act for act in self.appending if not any(act is each for each in later))
+        return True
 
     def _is_fenced(self) -> bool:
         """An owner ends when it sees another claim before its own record."""
@@ -307,12 +319,13 @@ class World:
         deadly: bool = False,
         outages: int = 0,
         on_node: bool = False,
+        refuses_copies: bool = False,
     ) -> None:
         """zombies_work: whether a worker that has lost the partition still runs handlers; it appends in any case.
         deadly: some handlers kill their process. outages: number of periods in which all handlers fail.
         on_node: the owners are nodes, which are often short of memory, and then move keys that have not failed.
         """
-        self.on_node = on_node
+        self.on_node, self.refuses_copies = on_node, refuses_copies
         self.zombies_work = zombies_work
         self.together = together
         self.rng = random.Random(seed)
