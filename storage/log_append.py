@@ -65,6 +65,15 @@ class MarkerAppend(NamedTuple):
 LeaderAppend = Buffer | ValidatedBatches | TransactionalAppend | MarkerAppend
 
 
+def bytes_of(append: LeaderAppend) -> Buffer:
+    """Return the batches of an append as they have arrived; none for a marker."""
+    if isinstance(append, ValidatedBatches):
+        return append.data
+    if isinstance(append, TransactionalAppend):
+        return bytes_of(append.batches)
+    return b"" if isinstance(append, MarkerAppend) else append
+
+
 def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, now_ms: int) -> AppendInfo:
     """Validate batches, assign offsets and append them, as PartitionLog.append_as_leader describes."""
     log.check_online()

@@ -12,6 +12,7 @@ simulator runs this same class (docs/design/tools.md#the-simulator).
 # ruff: noqa: PLW0108
 
 import random
+from collections.abc import Collection
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.coordination.runtime import CoordinatorService
@@ -155,6 +156,10 @@ class Broker:
     def image(self) -> MetadataImage:
         """Return the newest metadata that this node has applied."""
         return self.metadata.image
+
+    def full_disks(self) -> Collection[int]:
+        """Return the nodes whose disks are full."""
+        return self.lease.full_brokers
 
     @property
     def lineage(self) -> str:

@@ -129,7 +129,7 @@ class HttpEndpoints:
             "Pull": UnaryCall(pull.pull, pull.undelivered),
             "Acknowledge": UnaryCall(pull.acknowledge),
         }
-        self._calls.serve_calls(calls, broker.authorizer, broker.quotas)
+        self._calls.serve_calls(calls, broker.authorizer, broker.quotas, broker.full_disks)
         self._read.serve_readers(
             GrpcRead(broker.messaging.reads, broker.admin, broker.authorizer, broker.quotas, self.counters.traffic)
         )

@@ -181,7 +181,7 @@ class Node:
                 for_consoles = grpc_services(
                     broker, PEER, http.counters.requests, services.log_dir, memory, self._streams
                 )
-                steps = Dispatcher(broker.authorizer, broker.quotas, memory, self._streams)
+                steps = Dispatcher(broker.authorizer, broker.quotas, memory, self._streams, None, broker.full_disks)
                 logins = ForwardedLogins(network.grpc)
                 network.grpc.add_generic_rpc_handlers(rpc_handlers(for_consoles, steps, logins))
             await self._run_broker(broker, node_listeners, services, http, network)
@@ -246,7 +246,9 @@ class Node:
                     self._request_memory,
                     self._streams,
                 )
-                steps = Dispatcher(broker.authorizer, broker.quotas, self._request_memory, self._streams, metrics)
+                steps = Dispatcher(
+                    broker.authorizer, broker.quotas, self._request_memory, self._streams, metrics, broker.full_disks
+                )
                 await listener.start(grpc, steps)
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             background = [

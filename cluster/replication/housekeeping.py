@@ -34,6 +34,10 @@ INTERNAL_CHECK_S = 1.0
 """How often it looks for closed segments in the internal topics. A restarted node then has time to compact them before
 it gets its groups back.
 """
+FULL_DISK_SEGMENT_BYTES = 64 << 10
+"""On a full disk, the segments of internal topics are closed and compacted at this size. At their usual size, a few of
+them would take all the room that commits have.
+"""
 INTERNAL_LIMITS = CompactionLimits(keys_max=KEYS_MAX // 8, is_urgent=lambda: True)
 """A new coordinator reads everything that is not compacted yet, so this work is urgent. It runs beside the compaction
 of other logs, so each topic gets a table of only 3 MB for its keys.
@@ -114,10 +118,13 @@ class Housekeeping:
         while True:
             await asyncio.sleep(min(self._interval_s, INTERNAL_CHECK_S))
             replicas = [partition for partition in self._replicas.partitions.values() if partition.topic == topic]
-            waiting = (
-                partition for partition in replicas if partition.log.config.compacts and partition.log.dirty_bytes
-            )
-            await self._compact_all(waiting, INTERNAL_LIMITS)
+            replicas = [partition for partition in replicas if partition.log.config.compacts]
+            if self._replicas.disk_guard.uses_reserve:
+                for partition in replicas:
+                    if self._is_online(partition) and partition.log.state.active.size >= FULL_DISK_SEGMENT_BYTES:
+                        with self._reporting_errors(partition):
+                            partition.log.state.roll(self.read_clock()[0])
+            await self._compact_all((partition for partition in replicas if partition.log.dirty_bytes), INTERNAL_LIMITS)
 
     async def apply_retention(self) -> None:
         """Apply retention to every healthy replica once."""

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.commit_waiters import CommitWaiters
-from ottla.cluster.replication.disk_guard import DiskGuard
+from ottla.cluster.replication.disk_guard import DiskGuard, Purpose
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.cluster.replication.replica_compaction import ReplicaCompaction
@@ -21,17 +21,28 @@ from ottla.common.wording import counted
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
-from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_roles import TopicRole, role_of
 from ottla.records import stream
 from ottla.records.batch import batch_without_records
 from ottla.records.buffer import Buffer
+from ottla.retries.core.retry_log_records import TIMESTAMP
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import DiskReads
 from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
-from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
+from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend, bytes_of
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
+
+_PURPOSES = {
+    TopicRole.OFFSETS: Purpose.COMMIT,
+    TopicRole.SHARE_STATE: Purpose.COMMIT,
+    TopicRole.TRANSACTIONS: Purpose.COMMIT,
+    TopicRole.RETRY_LOG: Purpose.RETRY_STATE,
+    TopicRole.DEAD_LETTERS: Purpose.RETRY_COPY,
+}
+_COPY_HEADER = TIMESTAMP.encode()
+"""In a retry log, only the copy of a record has it."""
 
 
 class TopicIdPartition(NamedTuple):
@@ -86,6 +97,7 @@ class Partition:
         self.compaction = ReplicaCompaction(log)
         self._node_id = node_id
         self._guard = guard
+        self._purpose = _PURPOSES.get(role_of(topic), Purpose.RECORDS)
         self._waiters = CommitWaiters()  # Appends beyond the high watermark. A change of role fails them.
         self._deletion_waiters = CommitWaiters()  # Likewise, deletions that the ISR has not stored yet.
 
@@ -165,7 +177,7 @@ class Partition:
 
     def append_as_leader(self, batches: LeaderAppend, *, acks_all: bool, now_wall_ms: int, now_ms: int) -> AppendInfo:
         """Check and append in one step. Raises the errors of `require_writable` and of the log."""
-        state = self.require_writable(acks_all=acks_all, is_marker=isinstance(batches, MarkerAppend))
+        state = self.require_writable(acks_all=acks_all, batches=batches)
         end_before = self.log.log_end_offset
         state.caught_up_when_appending(end_before, now_ms)
         try:
@@ -180,8 +192,8 @@ class Partition:
             self.current_append = None
         return info
 
-    def require_writable(self, *, acks_all: bool, is_marker: bool = False) -> LeaderState:
-        """Return the leader's state if it accepts appends now.
+    def require_writable(self, *, acks_all: bool, batches: LeaderAppend = b"") -> LeaderState:
+        """Return the leader's state if it accepts an append now.
 
         Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError.
         """
@@ -191,13 +203,16 @@ class Partition:
                 f"{self.name} has {counted(len(state.isr), 'in-sync replica')}, but min.insync.replicas is "
                 f"{state.effective_min_isr}: nothing was appended; try again when more brokers are up"
             )
-        self._guard.require_room(self.name, ends_transaction=is_marker or self.topic == TRANSACTIONS_TOPIC)
+        data, purpose = bytes_of(batches), Purpose.COMMIT if isinstance(batches, MarkerAppend) else self._purpose
+        if purpose is Purpose.RETRY_STATE and self._guard.full and _COPY_HEADER in bytes(data):
+            purpose = Purpose.RETRY_COPY
+        self._guard.require_room(self.name, self._node_id, purpose, len(data))
         return state
 
     def append_as_follower(self, batches: Buffer, times: AppendTimes) -> None:
         """Append records from the leader with its append times. Raises DiskFullError and the log's errors."""
         assert isinstance(self.role, FollowerState), "a leader does not replicate from other nodes"
-        self._guard.require_room(self.name, ends_transaction=self._awaits_transaction_end)
+        self._guard.require_room(self.name, self._node_id, self._purpose_as_follower, len(batches))
         self._guard.note_write(self.identity, len(batches))
         try:
             self.log.append_as_follower(batches, times)
@@ -475,12 +490,12 @@ class Partition:
     @property
     def has_room_to_follow(self) -> bool:
         """Return whether `append_as_follower` finds space."""
-        return self._guard.has_room(ends_transaction=self._awaits_transaction_end)
+        return self._guard.has_room(self._purpose_as_follower)
 
     @property
-    def _awaits_transaction_end(self) -> bool:
-        """A follower gets a marker only after all records before it, so these may use the disk's reserve, too."""
-        return self.topic == TRANSACTIONS_TOPIC or bool(self.log.open_transactions)
+    def _purpose_as_follower(self) -> Purpose:
+        """A follower gets a marker or a claim only after all records before it, so these may use as much room."""
+        return Purpose.COMMIT if self.log.open_transactions else self._purpose
 
     def _failed(self, error: LogOfflineError) -> None:
         """Handle a failed append or read: the log stays usable if only disk space or a file descriptor was missing."""

@@ -4,12 +4,19 @@
 """
 
 import heapq
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from ottla.common.commands import command_line
-from ottla.common.wording import human_size, listed
+from ottla.common.wording import human_size, listed, named_nodes
 
 NAMED_TOPICS = 3
+IS_FULL = "the disk is full on"
+FULL_DISK_REMEDY = "delete records or enlarge the volume, see `ottla cluster check`"
+
+
+def disk_is_full(node_ids: Iterable[int]) -> str:
+    """Say where the disk is full."""
+    return f"{IS_FULL} {named_nodes(node_ids)}"
 
 
 def is_filling_up(*, free_bytes: int, total_bytes: int, logs_bytes: int) -> bool:

@@ -100,7 +100,7 @@ class SimServices:
         memory, streams = RequestMemory(), StreamLimiter()
         # Simulated gRPC clients use the peer address.
         services = grpc_services(broker, PEER, RequestDurations(), log_dir, memory, streams)
-        dispatcher = Dispatcher(broker.authorizer, broker.quotas, memory, streams)
+        dispatcher = Dispatcher(broker.authorizer, broker.quotas, memory, streams, None, broker.full_disks)
         self._handlers = rpc_handlers(services, dispatcher, AnonymousLogins(PEER))
 
     async def answer(self, call: SimCall) -> None:

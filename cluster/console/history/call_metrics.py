@@ -2,21 +2,19 @@
 response.
 """
 
-from collections.abc import Iterator
-from functools import cache
 from typing import Any
 
-from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
 from ottla.cluster.console.history.client_streams import ClientStreams
-from ottla.cluster.counters import COUNTED_ITEMS_MAX, TrafficCounters
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.listeners.grpc.item_errors import fields_with_errors, item_errors
 from ottla.cluster.listeners.grpc.metrics import CallMetrics, topic_of
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
-from ottla.v1 import common_pb2, log_pb2
+from ottla.v1 import log_pb2
 
 COUNTED_BY_SERVICES = (
     log_pb2.ProduceResponse,
@@ -56,8 +54,10 @@ class ConsoleCallMetrics(CallMetrics):
     def count_response(self, client: ClientKey, response: Message, size: int) -> None:
         """Count a response, and the errors of its items."""
         self._clients[client].bytes_out += size
-        if _fields_with_errors(response.DESCRIPTOR):
-            for code, topic in _item_errors(response):
+        if fields_with_errors(response.DESCRIPTOR):
+            for error, item in item_errors(response):
+                code = ErrorCode(error.code or ErrorCode.UNKNOWN_SERVER_ERROR)
+                topic = (getattr(item, "name", "") if "Topic" in item.DESCRIPTOR.name else "") or topic_of(item)
                 self._clients.count_error(client, code, topic)
                 if not isinstance(response, COUNTED_BY_SERVICES):
                     self._errors[code] += 1
@@ -66,31 +66,3 @@ class ConsoleCallMetrics(CallMetrics):
         """Count the error that has ended a call."""
         self._errors[error.code] += 1
         self._clients.count_error(client, error.code, topic)
-
-
-def _item_errors(response: Message) -> Iterator[tuple[ErrorCode, str]]:
-    """Yield the code and the topic of each failed item."""
-    items = [response]
-    for item in items:
-        for field in _fields_with_errors(item.DESCRIPTOR):
-            if field.is_repeated:
-                items += getattr(item, field.name)[: max(COUNTED_ITEMS_MAX - len(items), 0)]
-            elif item.HasField(field.name):
-                value = getattr(item, field.name)
-                if isinstance(value, common_pb2.Error):
-                    topic = getattr(item, "name", "") if "Topic" in item.DESCRIPTOR.name else ""
-                    yield ErrorCode(value.code or ErrorCode.UNKNOWN_SERVER_ERROR), topic or topic_of(item)
-                else:
-                    items.append(value)
-
-
-@cache
-def _fields_with_errors(kind: Descriptor) -> tuple[FieldDescriptor, ...]:
-    return tuple(
-        field
-        for field in kind.fields
-        if (inner := field.message_type)
-        and inner.file.package == kind.file.package
-        and not inner.GetOptions().map_entry
-        and (inner is common_pb2.Error.DESCRIPTOR or _fields_with_errors(inner))
-    )

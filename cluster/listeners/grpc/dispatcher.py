@@ -24,6 +24,7 @@ from ottla.cluster.limits.request_bounds import check_entries, check_nested_limi
 from ottla.cluster.limits.request_decoding import decode_request
 from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.calls import Call, Stream
+from ottla.cluster.listeners.grpc.full_disks import FullDisks, name_in_error, name_in_response
 from ottla.cluster.listeners.grpc.guards import CallHandler
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
@@ -48,6 +49,7 @@ class Dispatcher:
         capacity: Capacity,
         streams: StreamLimiter,
         metrics: CallMetrics | None = None,
+        full_disks: FullDisks = tuple,
     ) -> None:
         """A node's gRPC listeners share `capacity` and `streams`."""
         self.streams = streams
@@ -55,6 +57,7 @@ class Dispatcher:
         self._quotas = quotas
         self._capacity = capacity
         self._metrics = metrics or NO_METRICS
+        self._full_disks = full_disks
 
     async def serve_unary(self, logins: Logins, method: Method, handler: UnaryHandler, context: Context) -> Message:
         """Serve a call with one request and one response."""
@@ -122,8 +125,13 @@ class Dispatcher:
 
             # 7. Handler. Its time and the call's bytes count towards the quota.
             response: Message = await (work if throttle is None else throttle.run_and_charge(request, work))
+        except OttlaError as error:
+            name_in_error(error, self._full_disks())
+            raise
         finally:
             self._capacity.release(caller.principal, size)
+        if node_ids := self._full_disks():
+            name_in_response(response, node_ids)
         return response
 
     async def serve_stream(self, logins: Logins, method: Method, handler: StreamHandler, context: Context) -> None:
@@ -162,6 +170,8 @@ class Dispatcher:
             if client is not None:
                 self._metrics.count_error(client, error, "" if stream is None else stream.topic)
             # 7. Translation of errors, to a gRPC status with details.
+            if stream is not None:
+                name_in_error(error, self._full_disks())
             await abort(context, error)
 
 

@@ -22,6 +22,7 @@ from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Capacity, Dispatcher
+from ottla.cluster.listeners.grpc.full_disks import FullDisks
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
 from ottla.cluster.listeners.grpc.table import METHODS, Method
 from ottla.cluster.listeners.http.connect_errors import STREAMS_NEED_GRPC, failure, refused
@@ -86,9 +87,15 @@ class ConnectCalls:
         self._open = OpenCalls()
         self.capacity: Capacity = _RunningCalls()
 
-    def serve_calls(self, calls: Mapping[str, UnaryCall], authorizer: Authorizer, quotas: ClientQuotas) -> None:
+    def serve_calls(
+        self,
+        calls: Mapping[str, UnaryCall],
+        authorizer: Authorizer,
+        quotas: ClientQuotas,
+        full_disks: FullDisks = tuple,
+    ) -> None:
         """Serve the methods that the table marks for HTTP. Raises KeyError if `calls` lacks the name of one."""
-        dispatcher = Dispatcher(authorizer, quotas, self.capacity, StreamLimiter())
+        dispatcher = Dispatcher(authorizer, quotas, self.capacity, StreamLimiter(), None, full_disks)
         self._routes = {row.path: _Route(row, calls[row.name], dispatcher) for row in METHODS.values() if row.http}
 
     async def close(self) -> None:

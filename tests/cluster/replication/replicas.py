@@ -22,10 +22,12 @@ def disk() -> SimDisk:
     return SimDisk(random.Random(1))
 
 
-def replica(node_id: int, index: int = 0, *, on: SimDisk | None = None, guard: DiskGuard | None = None) -> Partition:
+def replica(
+    node_id: int, index: int = 0, *, on: SimDisk | None = None, guard: DiskGuard | None = None, topic: str = "t"
+) -> Partition:
     """An empty replica of `t-<index>`."""
     log = PartitionLog.create(on or disk(), f"t-{index}", LogConfig(), now_ms=NOW_MS)
-    return Partition(TopicIdPartition(TOPIC_ID, index), "t", log, node_id, guard or DiskGuard(log.disk))
+    return Partition(TopicIdPartition(TOPIC_ID, index), topic, log, node_id, guard or DiskGuard(log.disk))
 
 
 def lead(

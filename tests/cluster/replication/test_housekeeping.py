@@ -10,6 +10,7 @@ import pytest
 
 from ottla.cluster.replication import housekeeping
 from ottla.cluster.replication.checkpoint_choice import CHECKPOINTS_PER_ROUND_MAX, logs_to_checkpoint
+from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.housekeeping import CHECKPOINT_ROUND_S, Housekeeping
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.settings.dynamic_config import DynamicConfig
@@ -22,7 +23,7 @@ from ottla.storage.compaction.compactor import NOTHING, CompactionResult
 from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.producers import request_ids
-from tests.cluster.replication.replicas import flush, lead, replica
+from tests.cluster.replication.replicas import disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
 from tests.support.clocks import SetClock
 
@@ -34,7 +35,9 @@ def settings(threads: int = 1) -> DynamicConfig:
 
 
 def keeper(*partitions: Partition, now_ms: int = NOW_MS) -> tuple[Housekeeping, Any]:
-    manager: Any = SimpleNamespace(partitions={each.identity: each for each in partitions})
+    manager: Any = SimpleNamespace(
+        partitions={each.identity: each for each in partitions}, disk_guard=DiskGuard(disk())
+    )
     return Housekeeping(manager, SetClock(wall=now_ms), settings(), MetadataCache()), manager
 
 
@@ -79,7 +82,9 @@ def test_with_a_wrong_clock_only_size_counts() -> None:
     old = filled(retention_ms=HOUR_MS)
     large = filled(1, retention_bytes=200)
     compacted = filled(2, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
-    manager: Any = SimpleNamespace(partitions={each.identity: each for each in (old, large, compacted)})
+    manager: Any = SimpleNamespace(
+        partitions={each.identity: each for each in (old, large, compacted)}, disk_guard=DiskGuard(disk())
+    )
     wrong = SetClock(wall=NOW_MS + 999 * HOUR_MS, may_delete=False)
     simulate(look_after(Housekeeping(manager, wrong, settings(), MetadataCache())))
     assert old.log.local_start_offset == 0
@@ -128,7 +133,9 @@ def test_the_number_of_logs_cleaned_at_once_is_bounded(threads: int, together: i
     partitions = [filled(index, cleanup_policy="compact") for index in range(3)]
     for each in partitions:
         each.log.compact = compact
-    manager: Any = SimpleNamespace(partitions={each.identity: each for each in partitions})
+    manager: Any = SimpleNamespace(
+        partitions={each.identity: each for each in partitions}, disk_guard=DiskGuard(disk())
+    )
     clock = SetClock()
     simulate(Housekeeping(manager, clock, settings(threads), MetadataCache()).compact())
     assert (most, busy) == (together, 0)
