@@ -53,6 +53,17 @@ class DiskFile(Protocol):
         """Truncate the file to `size` bytes. Raises OSError."""
         ...
 
+    def skip(self, count: int) -> None:
+        """Let the file begin after its first `count` bytes, for the size and all positions of this new handle."""
+        ...
+
+    def free_skipped(self, start: int, stop: int) -> None:
+        """Give some of the skipped bytes back to the file system; they then read as zeros. This waits for the device.
+
+        Raises OSError, with an errno of NO_HOLES if the file system cannot do it.
+        """
+        ...
+
     def close(self) -> None:
         """Close the file without a sync."""
         ...
@@ -169,6 +180,7 @@ class Disk(Protocol):
 
 
 DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
+NO_HOLES = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.ENOTTY, errno.EINVAL)
 NO_DESCRIPTORS = (errno.EMFILE, errno.ENFILE)
 
 

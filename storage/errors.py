@@ -103,6 +103,12 @@ class UnreadableFileError(OttlaError):
     code = ErrorCode.KAFKA_STORAGE_ERROR
 
 
+class NoHolesError(OttlaError):
+    """The file system cannot free a part of a file."""
+
+    code = ErrorCode.KAFKA_STORAGE_ERROR
+
+
 class DataDirectoryError(OttlaError):
     """The data directory cannot be used: it is locked, not writable, or belongs to another node or cluster."""
 

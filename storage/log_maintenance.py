@@ -158,6 +158,7 @@ class LogMaintenance:
             for segment in oldest:
                 segment.file.close()
                 await log.files.remove(segment.name)
+            await log.files.remove_other_side_files(oldest[0].name)
         except OSError as error:
             raise log.failed("maintain", error) from error
 

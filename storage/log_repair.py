@@ -237,7 +237,7 @@ class _Rewrite:
         await self._maintenance.checkpoint()
         with self._job.reading() as read:
             self._require_room(old.size)
-            name = old.name._replace(revision=old.name.revision + 1)
+            name = old.name.rewritten()
             rewritten = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
             try:
                 repaired = await self._write(rewritten.file, read)

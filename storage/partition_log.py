@@ -25,13 +25,15 @@ from ottla.storage.log_recovery import RecoveredLog, RecoveryProgress, begin, re
 from ottla.storage.log_repair import LogRepair
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.producers.producer_state import BatchMetadata, ProducerEntry
+from ottla.storage.segment_cut import SegmentCutter
 
 
 class PartitionLog:
     """The log of one partition: the offsets [local_start_offset, log_end_offset), durable below `flushed_offset`.
 
     Records are appended, read, truncated and compacted here. What one part does alone is asked of that part: `state`,
-    `maintenance`, `repair` or `damage`. Only the methods of `state` change its fields, and the first two offsets.
+    `maintenance`, `cutter`, `repair` or `damage`. Only the methods of `state` change its fields, and the first two
+    offsets.
     """
 
     def __init__(self, recovered: RecoveredLog) -> None:
@@ -40,6 +42,7 @@ class PartitionLog:
         self.maintenance = log_maintenance.LogMaintenance(recovered.state, recovered.saved)
         self._compactor = Compactor(recovered.state, self.maintenance)
         self.repair = LogRepair(recovered.state, self.maintenance, self._compactor)
+        self.cutter = SegmentCutter(recovered.state, self.maintenance, self._compactor)
         self.disk = recovered.state.disk
         self.folder = recovered.state.folder
         self.config = recovered.state.config

@@ -5,12 +5,18 @@ import errno
 import fcntl
 import mmap
 import os
+import struct
 import sys
 
 from ottla.records.buffer import Buffer
 
 RECENT_BYTES = 8 << 20
 """Where the file system cannot tell what is cached, this much at the end of a file counts as cached."""
+HOLE_UNIT_BYTES = 64 << 10
+"""A multiple of the usual block sizes. macOS frees only whole blocks, and Linux would rewrite a part of one."""
+F_PUNCHHOLE = 99
+"""The command of macOS for `fcntl`. Its argument has flags, a reserved field, the position and the length."""
+FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE = 1, 2
 NO_WAIT = getattr(os, "RWF_NOWAIT", 0)
 _new_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
     ("PyByteArray_FromStringAndSize", ctypes.pythonapi)
@@ -23,13 +29,14 @@ of the time of a fetch.
 class RealFile:
     """An open file; its descriptor stays open while a thread uses it."""
 
-    __slots__ = ("_closing", "_fd", "_no_wait", "_path", "_pins", "_size", "device")
+    __slots__ = ("_closing", "_fd", "_no_wait", "_path", "_pins", "_size", "_skipped", "device")
 
     def __init__(self, path: str, fd: int) -> None:
         self._path = path
         self._fd = fd  # -1 exactly if `_closing` is set and there are no `_pins`.
         status = os.fstat(fd)
         self._size = status.st_size
+        self._skipped = 0  # Where position 0 is in the file. `_size` counts from there, too.
         self.device = status.st_dev
         self._no_wait = NO_WAIT  # 0 once the system has refused the flag.
         self._pins = 0  # The jobs in threads that use the descriptor.
@@ -66,13 +73,13 @@ class RealFile:
 
     def _undo_partial_write(self, cause: OSError) -> None:
         try:
-            os.ftruncate(self._fd, self._size)
+            os.ftruncate(self._fd, self._skipped + self._size)
         except OSError as error:
             raise OSError(errno.EIO, f"a partial write could not be undone: {error}", self._path) from cause
 
     def read(self, position: int, length: int) -> memoryview:
         """Read up to `length` bytes from `position`. Raises OSError."""
-        data = os.pread(self._open_fd(), length, position)
+        data = os.pread(self._open_fd(), length, self._skipped + position)
         if len(data) == length or position + len(data) >= self._size:
             return memoryview(data)
         return self._read_rest(data, position, length)
@@ -82,7 +89,7 @@ class RealFile:
         if self._no_wait:
             data = _new_bytearray(None, max(0, min(length, self._size - position)))
             try:
-                if os.preadv(self._open_fd(), (data,), position, self._no_wait) == len(data):
+                if os.preadv(self._open_fd(), (data,), self._skipped + position, self._no_wait) == len(data):
                     return memoryview(data)
             except OSError as error:
                 if error.errno not in (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL):
@@ -94,7 +101,7 @@ class RealFile:
 
     def read_uncached(self, position: int, length: int) -> memoryview:
         """Read from the device, or as `read` does if the file system cannot. Raises OSError."""
-        fd, skipped = self._open_fd(), position % mmap.PAGESIZE
+        fd, lead = self._open_fd(), (self._skipped + position) % mmap.PAGESIZE
         if sys.platform == "darwin":
             fcntl.fcntl(fd, fcntl.F_NOCACHE, 1)
             return self.read(position, length)
@@ -102,20 +109,20 @@ class RealFile:
         try:
             fcntl.fcntl(fd, fcntl.F_SETFL, flags | os.O_DIRECT)
             # The position, the length and the memory must be aligned.
-            pages = mmap.mmap(-1, max(_round_up(skipped + length, mmap.PAGESIZE), mmap.PAGESIZE))
-            count = os.preadv(fd, (pages,), position - skipped)
+            pages = mmap.mmap(-1, max(_round_up(lead + length, mmap.PAGESIZE), mmap.PAGESIZE))
+            count = os.preadv(fd, (pages,), self._skipped + position - lead)
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
             fcntl.fcntl(fd, fcntl.F_SETFL, flags & ~os.O_DIRECT)
             return self.read(position, length)
-        return memoryview(pages)[skipped : min(count, skipped + length)]
+        return memoryview(pages)[lead : min(count, lead + length)]
 
     def _read_rest(self, data: bytes, position: int, length: int) -> memoryview:
         parts = [data]
         read_bytes = len(data)
         while read_bytes < length:
-            parts.append(os.pread(self._fd, length - read_bytes, position + read_bytes))
+            parts.append(os.pread(self._fd, length - read_bytes, self._skipped + position + read_bytes))
             read_bytes += len(parts[-1])
             if not parts[-1]:
                 break
@@ -123,8 +130,19 @@ class RealFile:
 
     def truncate(self, size: int) -> None:
         """Truncate the file to `size` bytes. Raises OSError."""
-        os.ftruncate(self._open_fd(), size)
+        os.ftruncate(self._open_fd(), self._skipped + size)
         self._size = size
+
+    def skip(self, count: int) -> None:
+        """Let the file begin after its first `count` bytes."""
+        self._skipped, self._size = count, max(0, self._size - count)
+
+    def free_skipped(self, start: int, stop: int) -> None:
+        """Punch a hole into the skipped bytes. Raises OSError."""
+        assert stop <= self._skipped, f"{self._path} still needs byte {self._skipped}"
+        start, stop = start - start % HOLE_UNIT_BYTES, stop - stop % HOLE_UNIT_BYTES
+        if start < stop:
+            _punch_hole(self._open_fd(), start, stop - start)
 
     def close(self) -> None:
         """Close the descriptor, after the threads that are using it."""
@@ -152,6 +170,15 @@ class RealFile:
         if self._closing:
             raise OSError(errno.EBADF, "the file is closed", self._path)
         return self._fd
+
+
+def _punch_hole(fd: int, position: int, length: int) -> None:
+    if sys.platform == "darwin":
+        fcntl.fcntl(fd, F_PUNCHHOLE, struct.pack("IIqq", 0, 0, position, length))
+    elif ctypes.CDLL(None, use_errno=True).fallocate(
+        fd, FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE, ctypes.c_int64(position), ctypes.c_int64(length)
+    ):
+        raise OSError(code := ctypes.get_errno(), os.strerror(code))
 
 
 def _round_up(size: int, unit: int) -> int:

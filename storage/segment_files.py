@@ -15,7 +15,7 @@ from ottla.storage.disk_reserve import with_reserve
 from ottla.storage.indexes import active_index
 from ottla.storage.lost_end import LostEnd
 from ottla.storage.segment import Segment
-from ottla.storage.segment_name import SegmentName, parse
+from ottla.storage.segment_name import SegmentName, parse, parse_side_file
 
 SIDE_FILES = ("index", "timeindex", "crcindex", "txnindex", "snapshot", active_index.SUFFIX)
 REWRITTEN_FILE = "compacted.partial"
@@ -56,12 +56,40 @@ class SegmentFiles:
 
     def open(self, name: SegmentName, interval: int) -> Segment:
         """Open a segment of an earlier process; its content is not known yet. Raises OSError."""
+        return Segment(self.disk, self.folder, name, self._open_data(name, name.skipped_bytes), interval)
+
+    def _open_data(self, name: SegmentName, skipped_bytes: int) -> DiskFile:
         file = self.disk.open(f"{self.folder}/{name.file_name}")
-        return Segment(self.disk, self.folder, name, file, interval)
+        if skipped_bytes:
+            file.skip(skipped_bytes)
+        return file
 
     def open_again(self, segment: Segment) -> DiskFile:
         """Open a separate handle on a segment's data, which the caller closes. Raises OSError."""
-        return self.disk.open(segment.path)
+        return self._open_data(segment.name, segment.name.skipped_bytes)
+
+    def open_rest(self, segment: Segment, base_offset: int, position: int, interval: int) -> Segment:
+        """Open a segment for the batches of another one from a position on. The two share their file, which keeps its
+        name until `name_rest`. Raises OSError.
+        """
+        old = segment.name
+        name = old._replace(
+            base_offset=base_offset, revision=old.revision + 1, skipped_bytes=old.skipped_bytes + position
+        )
+        return Segment(self.disk, self.folder, name, self._open_data(old, name.skipped_bytes), interval)
+
+    def name_rest(self, segment: Segment, rest: Segment) -> None:
+        """Rename a segment's file, so that a start finds only its rest. Raises OSError."""
+        with_reserve(self.disk, partial(self.disk.rename, segment.path, rest.path))
+
+    async def remove_other_side_files(self, name: SegmentName) -> None:
+        """Remove the side files of a segment's other revisions, once its name is durable. After a crash in a cut, no
+        data file leads to them. Raises OSError.
+        """
+        for file in self.disk.list(self.folder):
+            other = parse_side_file(file) if file.partition(".")[2] in SIDE_FILES else None
+            if other is not None and other.sequence == name.sequence and other != name:
+                await self.disk.remove(f"{self.folder}/{file}")
 
     def publish(self, segment: Segment) -> None:
         """Give a segment its final name, once everything before it is durable. Raises OSError."""

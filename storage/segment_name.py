@@ -1,13 +1,14 @@
 """Segment file names. They contain enough to determine after a crash which files belong to the log. Pure.
 
-    <base offset, 20 digits>-<sequence, 8>-<revision, 4>[-reset][-gaps].log[.new]
+    <base offset, 20 digits>-<sequence, 8>-<revision, 4>[-reset][-gaps][-from<skipped bytes>].log[.new]
 
 - *sequence* counts all segments that the log ever had. A segment makes *void*, that is no part of the log, everything
   that segments of smaller sequence have at or after its base offset; a `reset` segment makes all of them void. A
   truncation only begins a new segment: it becomes durable with one file name, and nothing is destroyed before that.
-- *revision* counts rewrites by compaction or repair: the highest one of a (base, sequence) is valid.
+- *revision* counts rewrites by compaction, a repair or a cut: the highest one of a (base, sequence) is valid.
 - `gaps`: offsets may be missing between batches because of compaction. Otherwise a missing offset is damage (the base
   offset is outside a batch's CRC).
+- `from`: the segment begins at this byte of its file. The bytes before it had deleted records (`segment_cut`).
 - `.new`, or *provisional*: the segments before it are not known to be synced to their end. No record in it was
   acknowledged, so it may be dropped if the segment before it has lost its tail. Once it is *published*, that is renamed
   without `.new`, a missing tail is damage.
@@ -17,7 +18,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-_PATTERN = re.compile(r"(\d{20})-(\d{8,})-(\d{4,})(-reset)?(-gaps)?\.log(\.new)?")
+_PATTERN = re.compile(r"(\d{20})-(\d{8,})-(\d{4,})(-reset)?(-gaps)?(?:-from([1-9]\d*))?\.log(\.new)?")
 
 SegmentKey = tuple[int, int]
 
@@ -31,6 +32,7 @@ class SegmentName(NamedTuple):
     resets: bool = False
     gaps: bool = False
     provisional: bool = False
+    skipped_bytes: int = 0
 
     @property
     def key(self) -> SegmentKey:
@@ -41,12 +43,17 @@ class SegmentName(NamedTuple):
     def stem(self) -> str:
         """The name without its suffix, which the side files share."""
         flags = f"{'-reset' if self.resets else ''}{'-gaps' if self.gaps else ''}"
+        flags += f"-from{self.skipped_bytes}" if self.skipped_bytes else ""
         return f"{self.base_offset:020d}-{self.sequence:08d}-{self.revision:04d}{flags}"
 
     @property
     def file_name(self) -> str:
         """The name of the data file."""
         return f"{self.stem}.log{'.new' if self.provisional else ''}"
+
+    def rewritten(self) -> SegmentName:
+        """Return the name for a new file that replaces this segment."""
+        return self._replace(revision=self.revision + 1, skipped_bytes=0)
 
     def published(self) -> SegmentName:
         """Return the final name, for when everything before the segment is durable."""
@@ -58,8 +65,15 @@ def parse(file_name: str) -> SegmentName | None:
     match = _PATTERN.fullmatch(file_name)
     if match is None:
         return None
-    base, sequence, revision, *flags = match.groups()
-    return SegmentName(int(base), int(sequence), int(revision), *map(bool, flags))
+    base, sequence, revision, resets, gaps, skipped, provisional = match.groups()
+    return SegmentName(
+        int(base), int(sequence), int(revision), bool(resets), bool(gaps), bool(provisional), int(skipped or 0)
+    )
+
+
+def parse_side_file(file_name: str) -> SegmentName | None:
+    """Return the name of the segment with whose stem a file's name begins."""
+    return parse(f"{file_name.partition('.')[0]}.log")
 
 
 def resolve(names: Iterable[SegmentName]) -> tuple[list[SegmentName], list[SegmentName]]:

@@ -22,6 +22,7 @@ from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.compaction.compactor import CompactionLimits
 from ottla.storage.compaction.latest_offsets import KEYS_MAX
+from ottla.storage.errors import NoHolesError
 
 log = get_logger("housekeeping")
 
@@ -229,6 +230,8 @@ class Housekeeping:
             partition.log.maintenance.roll_if_due(now_ms)
             # Without a trusted clock nothing counts as old, and only the size limit applies.
             await self._delete_expired(partition, now_ms if may_delete else 0)
+        if self._is_online(partition):
+            await self._cut(partition)
         if self._is_online(partition) and partition.log.maintenance.checkpoint_is_due(now_ms):
             await partition.log.maintenance.checkpoint()
 
@@ -241,6 +244,17 @@ class Housekeeping:
                 segments=deleted,
                 log_start_offset=partition.log.local_start_offset,
             )
+
+    async def _cut(self, partition: Partition) -> None:
+        """Apply `retention.bytes` within the first segment, and free the space of its deleted records."""
+        cutter = partition.log.cutter
+        if not uses_object_store(partition):
+            partition.advance_local_start(await cutter.start_within_size(lambda: partition.high_watermark))
+        try:
+            if freed_bytes := await cutter.free_deleted():
+                log.info("space of deleted records freed", partition=partition.name, bytes=freed_bytes)
+        except NoHolesError as error:
+            self._limited_log.write(logging.WARNING, "space is freed later", partition=partition.name, error=str(error))
 
     async def _compact(self, partition: Partition, now_ms: int, limits: CompactionLimits) -> None:
         end_offset = partition.high_watermark

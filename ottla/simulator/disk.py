@@ -4,7 +4,7 @@ Data that is not synced may be gone after `crash`. Of each file, a random prefix
 its last sync survives; the next append is torn (cut short, or its rest is zeros or garbage). One of the earlier sectors
 may be missing, too, because a disk stores them in any order. Of each directory, a random prefix of the names created,
 renamed and removed since its last sync survives. A failed sync loses its bytes for good although they can still be
-read, as on Linux (Rebello et al., ATC'20).
+read, as on Linux (Rebello et al., ATC'20). Freed bytes are gone at once, but a crash may take their space again.
 """
 
 import asyncio
@@ -28,6 +28,7 @@ class SimFile:
         self.node = node
         self._life = disk.life
         self._open = True
+        self._skipped = 0
 
     @property
     def path(self) -> str:
@@ -37,7 +38,7 @@ class SimFile:
     @property
     def size(self) -> int:
         """Return the size of the file in bytes."""
-        return len(self.node.content)
+        return max(0, len(self.node.content) - self._skipped)
 
     def append(self, data: Buffer) -> None:
         """Append all of the data or none of it. Raises OSError."""
@@ -49,11 +50,12 @@ class SimFile:
         """Return up to `length` bytes. Raises OSError."""
         self._check()
         self._disk.check_read(self._path)
+        position += self._skipped
         return memoryview(bytes(self.node.content[position : position + length]))
 
     def read_cached(self, position: int, length: int) -> memoryview:
         """Return up to `length` bytes. Raises BlockingIOError for those that `SimDisk.evict` has evicted, OSError."""
-        if position < self.node.evicted_bytes:
+        if self._skipped + position < self.node.evicted_bytes:
             raise BlockingIOError(errno.EAGAIN, "not in the page cache", self._path)
         return self.read(position, length)
 
@@ -65,7 +67,18 @@ class SimFile:
         """Truncate the file. Raises OSError."""
         self._check()
         self._disk.check_write(self._path, 0)
-        self.node.truncate(size)
+        self.node.truncate(self._skipped + size)
+
+    def skip(self, count: int) -> None:
+        """Let the file begin after its first `count` bytes."""
+        self._skipped = count
+
+    def free_skipped(self, start: int, stop: int) -> None:
+        """Free some of the skipped bytes. Raises OSError."""
+        self._check()
+        assert stop <= self._skipped, f"{self._path} still needs byte {self._skipped}"
+        self._disk.check_write(self._path, 0)
+        self.node.free(start, stop)
 
     def close(self) -> None:
         """Close this handle."""
@@ -173,7 +186,7 @@ class SimDisk:
 
     def used_bytes(self) -> int:
         """Return the total size of all files, and of the reserve."""
-        return self._reserved_bytes + sum(len(node.content) for node in self._root.files())
+        return self._reserved_bytes + sum(max(0, len(node.content) - node.freed_bytes) for node in self._root.files())
 
     def files(self) -> dict[str, bytes]:
         """Return the current content of every file by path."""

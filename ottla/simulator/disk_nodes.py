@@ -19,6 +19,8 @@ class FileNode:
         self.folder = folder
         self.content = bytearray()
         self.evicted_bytes = 0
+        self.freed_bytes = 0
+        """This many bytes at the beginning take no space."""
         self.durable = bytearray()
         self.pending: list[Op] = []
         """The changes that `durable` lacks."""
@@ -40,6 +42,13 @@ class FileNode:
         """Truncate the file to `size`."""
         del self.content[size:]
         self.pending.append(size)
+
+    def free(self, start: int, stop: int) -> None:
+        """Punch a hole that continues the one at the beginning."""
+        assert start <= self.freed_bytes
+        for content in (self.content, self.durable):
+            content[start:stop] = bytes(len(content[start:stop]))
+        self.freed_bytes = max(self.freed_bytes, stop)
 
     def replace(self, data: bytes) -> None:
         """Replace the content durably."""
@@ -85,6 +94,8 @@ class FileNode:
         self.content[:] = self.durable
         self._settle(len(self.pending))
         self.doomed.clear()
+        if self.freed_bytes:
+            self.freed_bytes = rng.choice((0, self.freed_bytes))
 
     def _tear(self, op: Op, rng: random.Random) -> None:
         if isinstance(op, int):

@@ -266,7 +266,7 @@ class _Run:
             if unchanged == group[0].size:
                 return
         first, last = group[0].name, group[-1].name
-        name = last._replace(base_offset=first.base_offset, revision=last.revision + 1, resets=first.resets, gaps=True)
+        name = last.rewritten()._replace(base_offset=first.base_offset, resets=first.resets, gaps=True)
         rewritten = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
         try:
             for segment in group:

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from ottla.records.batch import BatchHeader
 from ottla.storage.errors import UnreadableFileError
+from ottla.storage.work_steps import RECORDS_PER_STEP, Steps
 
 ENTRY_BYTES = 8
 RELATIVE_OFFSET_MAX = 2**31 - 1
@@ -81,6 +82,11 @@ class OffsetIndex:
         if not index:
             return self.base_offset, 0
         return self._offsets[index - 1] + self.base_offset, self._positions[index - 1]
+
+    def floor_of_position(self, position: int) -> int:
+        """Return the offset of the last indexed batch that begins at or before `position`; the base offset if none."""
+        index = bisect_right(self._positions, position)
+        return self.entry(index - 1)[0] if index else self.base_offset
 
     @property
     def knows_gaps(self) -> bool:
@@ -148,6 +154,19 @@ class OffsetIndex:
         index, first = OffsetIndex(self.base_offset), bisect_left(self._offsets, offset - self.base_offset)
         index._offsets, index._positions = self._offsets[first:], self._positions[first:]
         index._crcs, index._sums, index.has_crcs = self._crcs[first:], self._sums[first:], self.has_crcs
+        return index
+
+    def rest(self, offset: int) -> Steps[OffsetIndex]:
+        """Return the index of a segment that begins with the indexed batch at `offset`."""
+        first = bisect_left(self._offsets, offset - self.base_offset)
+        position, crc_sum = self._positions[first], self._sums[first]
+        index = OffsetIndex(offset)
+        index.has_crcs = self.has_crcs
+        for number in range(first if self.knows_gaps else first + 1, len(self)):
+            at = self._positions[number] - position
+            index.append(self._offsets[number] + self.base_offset, at, self._crcs[number], self._sums[number] - crc_sum)
+            if not number % RECORDS_PER_STEP:
+                yield
         return index
 
     @classmethod

@@ -11,10 +11,11 @@ A segment may have 260,000 entries, so they are encoded by columns of four-byte 
 """
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.indexes.offset_index import big_endian, is_increasing
+from ottla.storage.work_steps import RECORDS_PER_STEP, Steps
 
 ENTRY_BYTES = 12
 
@@ -54,6 +55,19 @@ class TimeIndex:
         """Return a copy."""
         index = TimeIndex(self.base_offset)
         index._timestamps, index._offsets = self._timestamps[:], self._offsets[:]
+        return index
+
+    def rest(self, offset: int) -> Steps[TimeIndex]:
+        """Return the index of a segment that begins with the batch at `offset`.
+
+        The largest timestamp up to there counts as that batch's, because later, smaller ones have no entries.
+        """
+        index = TimeIndex(offset)
+        for number in range(max(0, bisect_right(self._offsets, offset - self.base_offset) - 1), len(self)):
+            timestamp_ms, at = self.entry(number)
+            index.append(timestamp_ms, max(at, offset))
+            if not number % RECORDS_PER_STEP:
+                yield
         return index
 
     def offset_before(self, timestamp_ms: int) -> int:

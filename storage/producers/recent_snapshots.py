@@ -79,6 +79,14 @@ class RecentSnapshots:
                 kept.append(snapshot)
         self._snapshots, self._cost = kept[::-1], 0
 
+    def follow_cut(self, old: SegmentName, rest: SegmentName) -> None:
+        """Keep the snapshots of a segment for its rest, which has the same batches."""
+        self._snapshots = [
+            snapshot._replace(segment=rest.key) if snapshot.segment == old.key else snapshot
+            for snapshot in self._snapshots
+            if snapshot.offset >= rest.base_offset
+        ]
+
     def clear(self) -> None:
         """Drop all snapshots, because the producer states were corrected."""
         self._snapshots, self._cost = [], INTERVAL

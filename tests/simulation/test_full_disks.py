@@ -16,6 +16,7 @@ from ottla.storage.disk_reserve import RESERVE_FILE_BYTES
 from ottla.storage.errors import DiskFullError
 from tests.simulation import one_partition
 from tests.simulation.brokers import TOPIC, leader_id
+from tests.simulation.object_storage.backed_up import URL, backed_up_cluster
 from tests.simulation.one_partition import leading, new_isr, produce, retain
 from tests.simulation.replicated_topic import replicated_topic
 from tests.support.callers import ANYBODY
@@ -218,3 +219,28 @@ async def test_the_health_page_warns_of_a_full_disk(page_type: type[ReadyPage | 
     await until(lambda: not readiness.reason and not readiness.is_disk_full, 30.0, "its return")
     assert await status_and_warning() == (200, False)
     await cluster.stop()
+
+
+@pytest.mark.parametrize("is_backed_up", [False, True])
+@pytest.mark.parametrize("deletion", ["records", "retention.bytes"])
+async def test_deleting_a_part_of_the_active_segment_frees_all_full_disks(deletion: str, is_backed_up: bool) -> None:
+    async with backed_up_cluster(3, url=URL if is_backed_up else "") as cluster:
+        await cluster.create({})
+        for number in range(20):
+            await cluster.write(str(number % 10) * 100_000)
+        await asyncio.sleep(1)
+        for node in cluster.nodes:
+            node.disk.capacity = node.disk.used_bytes() + RESERVE_BYTES - 1_000_000
+        await until(lambda: all(len(broker.full_disks()) == 3 for broker in cluster.brokers()), 10, "full disks")
+        if deletion == "records":
+            await cluster.delete_before(15)
+        else:
+            await cluster.configure({"retention.bytes": "500000"})
+        await until(lambda: not any(broker.full_disks() for broker in cluster.brokers()), 10, "free space")
+        assert await cluster.write("new") == 20
+        for node in cluster.nodes:
+            node.disk.capacity = None
+        await cluster.restart_all()
+        assert await cluster.read() == {offset: str(offset % 10) * 100_000 for offset in range(15, 20)} | {20: "new"}
+        if is_backed_up:
+            assert not await cluster.problems_of(await cluster.back_up())

@@ -3,12 +3,15 @@
 import asyncio
 import random
 from collections.abc import Coroutine
+from itertools import count
 from typing import Any
 
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from ottla.common.formats import LEVEL_9
+from ottla.errors import OttlaError
 from ottla.records.batch import parse_header
 from ottla.simulator.disk import SimDisk
 from ottla.storage.append_times import AppendTimes
@@ -33,12 +36,14 @@ class LogMachine(RuleBasedStateMachine):
     a power failure the log has one of these states, possibly without its last batches.
     """
 
-    @initialize(seed=st.integers(0, 2**32), segment_bytes=st.sampled_from([150, 400, 10_000]), repairable=st.booleans())
+    @initialize(
+        seed=st.integers(0, 2**32), segment_bytes=st.sampled_from([150, 400, 1000, 10_000]), repairable=st.booleans()
+    )
     def start(self, seed: int, segment_bytes: int, repairable: bool) -> None:
         """Create a log on an empty disk."""
         self.rng = random.Random(seed)
         self.disk = SimDisk(self.rng)
-        self.config = LogConfig(segment_bytes=segment_bytes, index_interval_bytes=100)
+        self.config = LogConfig(segment_bytes=segment_bytes, index_interval_bytes=100, metadata_level=LEVEL_9)
         self.repairable = repairable
         self.loop = asyncio.new_event_loop()
         self.log = PartitionLog.create(self.disk, FOLDER, self.config, now_ms=NOW_MS)
@@ -185,6 +190,31 @@ class LogMachine(RuleBasedStateMachine):
         if self.run(self.log.maintenance.delete_expired(NOW_MS, self.log.flushed_offset)):
             self.all_durable()
             self.durable_start = self.log_start
+
+    @rule(data=st.data(), fails_at=st.none() | st.integers(0, 12), loses_power=st.booleans())
+    def free_deleted(self, data: st.DataObject, fails_at: int | None, loses_power: bool) -> None:
+        """Delete most of a segment and cut it, perhaps with a crash at one of the steps."""
+        for _ in range(3):
+            self.append(1, 100, bump=False)
+        self.delete_records(data)
+        steps = count()
+
+        def step(_: str) -> None:
+            if next(steps) == fails_at:
+                self.disk.kill()
+
+        self.disk.on_step = step
+        try:
+            is_cut = self.run(self.log.cutter.free_deleted())
+        except OttlaError:
+            assert fails_at is not None
+            self.disk.on_step = None
+            self.power_loss() if loses_power else self.kill()
+        else:
+            self.disk.on_step = None
+            if is_cut:
+                self.all_durable()
+                self.durable_start = self.log_start
 
     @rule()
     def copy(self) -> None:

@@ -13,6 +13,7 @@ NAMES = st.builds(
     st.booleans(),
     st.booleans(),
     st.booleans(),
+    st.integers(0, 2**31),
 )
 
 

@@ -75,12 +75,15 @@ class Retention:
                 async for partition in in_slices(list(self._node.replicas.led())):
                     if not uses_object_store(partition) or partition.remote.is_downloading:
                         continue
-                    if (offset := self._rules(partition).start_offset()) > partition.log.local_start_offset:
-                        tasks.create_task(self._delete_expired(partition, offset))
+                    expired = self._rules(partition).start_offset() > partition.log.local_start_offset
+                    if expired or 0 <= partition.log.config.retention_bytes < partition.log.size_bytes:
+                        tasks.create_task(self._delete_expired(partition))
 
-    async def _delete_expired(self, partition: Partition, offset: int) -> None:
+    async def _delete_expired(self, partition: Partition) -> None:
         try:
-            await self.delete_before(partition, offset)
+            within_size = await partition.log.cutter.start_within_size(lambda: partition.high_watermark)
+            if (offset := max(within_size, self._rules(partition).start_offset())) > partition.log.local_start_offset:
+                await self.delete_before(partition, offset)
         except OttlaError as error:
             self._limited_log.write(logging.WARNING, "retention postponed", partition=partition.name, reason=str(error))
 

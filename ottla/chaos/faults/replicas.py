@@ -182,25 +182,26 @@ class _Replica:
         files = await self.files()
         lost = self._before_damage - {batch.content for batch in stored_batches(files)}
         # Tiered storage deletes old segments.
-        start = min((base_offset for base_offset, _ in _segments(files)), default=0)
+        start = min((name.base_offset for name, _ in _segments(files)), default=0)
         return [batch.base_offset for batch in expected if batch.content in lost and batch.base_offset >= start]
 
 
-def _segments(files: dict[str, bytes]) -> list[tuple[int, str]]:
-    """Return the base offset and path of each segment of a log, in order."""
+def _segments(files: dict[str, bytes]) -> list[tuple[segment_name.SegmentName, str]]:
+    """Return the name and path of each segment of a log, in order."""
     paths = {name: path for path in files if (name := segment_name.parse(path.rpartition("/")[2]))}
-    return [(name.base_offset, paths[name]) for name in segment_name.resolve(paths)[0]]
+    return [(name, paths[name]) for name in segment_name.resolve(paths)[0]]
 
 
 def stored_batches(files: dict[str, bytes]) -> list[StoredBatch]:
     """Return the batches in the files of a log, in order. A segment ends before its first damaged batch."""
     batches: list[StoredBatch] = []
-    for base_offset, path in _segments(files):
+    for name, path in _segments(files):
         # A segment makes void what earlier ones have from its base offset on.
-        while batches and batches[-1].base_offset >= base_offset:
+        while batches and batches[-1].base_offset >= name.base_offset:
             batches.pop()
         with suppress(OttlaError):
-            for position, header in iter_validated(files[path]):
+            for at, header in iter_validated(files[path][name.skipped_bytes :]):
+                position = name.skipped_bytes + at
                 content = files[path][position : position + header.size]
                 batches.append(StoredBatch(path, position, header.base_offset, content))
     return batches

@@ -18,6 +18,7 @@ from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers, validat
 from ottla.records.compression import codec, decompress
 from ottla.records.record import Record, decode_records
 from ottla.records.transactions import Marker, marker_at
+from ottla.storage import segment_name
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 
@@ -172,10 +173,11 @@ class Dump:
 
 def _mapped(path: Path) -> memoryview:
     """Map a file into memory, because a segment may be larger than the memory. Raises OSError."""
+    name = segment_name.parse(path.name)
     with path.open("rb") as file:
         if not path.stat().st_size:
             return memoryview(b"")
-        return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+        return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))[name.skipped_bytes if name else 0 :]
 
 
 def _base(path: Path) -> int:

@@ -26,7 +26,8 @@ class RecoveryInvariants:
             if partition.log.config.compacts:
                 continue
             for segment in partition.log.state.segments:
-                if batch := _last_committed_batch(partition, files.get(segment.path, b"")[: segment.size]):
+                data = files.get(segment.path, b"")[segment.name.skipped_bytes :][: segment.size]
+                if batch := _last_committed_batch(partition, data):
                     batches[segment.path] = batch
         if path in batches and batches[path] not in (content or b""):
             del batches[path]

@@ -20,7 +20,7 @@ def check_storage(node: int, log: PartitionLog, disk: SimDisk) -> None:
         )
     # The older segments were checked while they were new.
     for segment in log.state.segments[-2:]:
-        durable = disk.durable_size(segment.path)
+        durable = disk.durable_size(segment.path) - segment.name.skipped_bytes
         assert (
             durable >= segment.size
             or durable >= segment.locate(max(synced_offset, segment.base_offset), reads=BLOCKING)[1]

@@ -142,6 +142,25 @@ async def _write_log(level: int) -> Parts:
     return files
 
 
+async def _write_cut_log(level: int) -> Parts:
+    """A log whose first records are deleted. From level 9 on, its segment begins within its file."""
+    disk, config = _disk({}), LogConfig(segment_bytes=600, index_interval_bytes=1, metadata_level=level)
+    log = PartitionLog.create(disk, "t-0", config, now_ms=NOW_MS)
+    for index in range(6):
+        log.append_as_leader(batch(b"a", producer_id=10, base_sequence=index, timestamp_ms=NOW_MS + index), 1, NOW_MS)
+    log.state.advance_local_start(3)
+    await log.cutter.free_deleted()
+    await log.maintenance.checkpoint()
+    files = disk.files()
+    await log.close()
+    return files
+
+
+async def _read_cut_log(files: Parts) -> object:
+    log = PartitionLog.open(_disk(files), "t-0", LogConfig(), clean=False, now_ms=NOW_MS)
+    return batches_of(log), log.state.producers.view()
+
+
 async def _read_log(files: Parts) -> object:
     disk = _disk(files)
     log = PartitionLog.open(disk, "t-0", LogConfig(), clean=False, now_ms=NOW_MS + 9)
@@ -299,6 +318,7 @@ SAMPLES = {
         _write_node, _read_node, (formats.IDENTITY_FILE, formats.HIGH_WATERMARKS, formats.APPLIED_METADATA)
     ),
     "partition log": Sample(_write_log, _read_log, (formats.LOG_CHECKPOINT, formats.PRODUCER_STATE)),
+    "partition log with deleted records": Sample(_write_cut_log, _read_cut_log),
     "metadata log": Sample(_write_quorum, _read_quorum, (formats.QUORUM_STATE, formats.SNAPSHOT_HEADER)),
     "chain of objects": Sample(_write_chain, _read_chain, (formats.MANIFEST,)),
     "restore point": Sample(_write_restore_point, _read_restore_point, (formats.RESTORE_POINT,)),

@@ -11,6 +11,7 @@ import os
 import resource
 import signal
 import socket
+import struct
 import sys
 from types import ModuleType
 from typing import Any
@@ -24,7 +25,8 @@ ONLY_LINUX = {
     fcntl: "F_SETLEASE F_SETPIPE_SZ",
     resource: "prlimit RUSAGE_THREAD",
 }
-ONLY_LINUX_LIBC = ("syncfs", "sync_file_range", "mallopt", "malloc_trim", "prctl")
+ONLY_LINUX_LIBC = ("syncfs", "sync_file_range", "mallopt", "malloc_trim", "prctl", "fallocate")
+F_PUNCHHOLE, APFS_BLOCK_BYTES = 99, 4096
 ONLY_UNIX = {
     os: "register_at_fork fork getuid geteuid killpg setsid pread preadv chown getloadavg uname statvfs O_DIRECTORY",
     signal: "SIGKILL SIGHUP SIGSTOP SIGCONT SIGUSR1 SIGCHLD SIGPIPE",
@@ -86,6 +88,13 @@ def imitate_macos() -> None:
     def control_file(fd: int, command: int, *arguments: Any) -> Any:
         if command == F_FULLFSYNC:
             return linux_fsync(fd)
+        if command == F_PUNCHHOLE:
+            _, _, position, length = struct.unpack("IIqq", *arguments)
+            if position % APFS_BLOCK_BYTES or length % APFS_BLOCK_BYTES:
+                raise OSError(errno.EINVAL, "APFS frees only whole blocks")
+            punch_hole_and_keep_size = 3
+            fallocate = linux_function(ctypes.CDLL(None), "fallocate")
+            return fallocate(fd, punch_hole_and_keep_size, ctypes.c_int64(position), ctypes.c_int64(length))
         return 0 if command == F_NOCACHE else linux_fcntl(fd, command, *arguments)
 
     def set_limit(kind: int, limits: tuple[int, int]) -> None:
