@@ -39,6 +39,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Segments whose last append was longer ago are deleted; -1: never."""
     retention_bytes: int = -1
     """The oldest segments are deleted while the log exceeds this size; -1: no limit."""
+    retention_finished_ms: int = -1
+    """Records are deleted this long after all groups have finished them; -1: never."""
     is_backed_up: bool = False
     """Whether the leader uploads the records to an object store."""
     local_retention_ms: int = -1
@@ -87,7 +89,15 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def keeps_everything(self) -> bool:
         """Whether every record stays only because no retention is set."""
-        return self.cleanup_policy == "delete" and max(self.retention_ms, self.retention_bytes) < 0
+        return (
+            self.cleanup_policy == "delete"
+            and max(self.retention_ms, self.retention_bytes, self.retention_finished_ms) < 0
+        )
+
+    @property
+    def expires_finished(self) -> bool:
+        """Whether finished records are deleted."""
+        return self.cleanup_policy == "delete" and self.retention_finished_ms >= 0
 
     def __post_init__(self) -> None:
         """Validate the settings. Raises ValueError naming the setting."""

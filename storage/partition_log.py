@@ -263,6 +263,15 @@ class PartitionLog:
         segments = self.maintenance.expired_segments(now_ms, end_offset, config)
         return segments[-1].end_offset if segments else 0
 
+    async def expired_bytes(self, config: LogConfig, now_ms: int, end_offset: int) -> int:
+        """Return the space that these settings free below `end_offset`. Raises LogDamagedError, LogOfflineError."""
+        offset = max(self.expired_offset(config, now_ms, end_offset), self.local_start_offset)
+        if config.deletes and 0 <= config.retention_ms < now_ms - self.state.active.last_append_ms:
+            # The active segment would be closed first.
+            offset = max(offset, end_offset)
+        offset = max(offset, await self.cutter.start_within_size(lambda: end_offset, config))
+        return await self.cutter.freeable_bytes(offset)
+
     @property
     def compacted_offset(self) -> int:
         """Records before this offset may have caused the removal of older ones."""

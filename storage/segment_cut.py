@@ -24,6 +24,7 @@ from ottla.storage.errors import READ_ERRORS, NoHolesError
 from ottla.storage.indexes.active_index import Indexes
 from ottla.storage.indexes.index_files import SavedIndexes
 from ottla.storage.indexes.offset_index import CRC_MASK, CrcSum
+from ottla.storage.log_config import LogConfig
 from ottla.storage.log_maintenance import LogMaintenance
 from ottla.storage.log_replay import save_snapshot
 from ottla.storage.log_state import LogState
@@ -50,19 +51,25 @@ class SegmentCutter:
         """The first segment and the log's start when there was last nothing to cut. It spares loading the index."""
         self._freed: Segment | None = None  # The last one whose skipped bytes this process has freed.
 
-    async def start_within_size(self, end_offset: Callable[[], int]) -> int:
+    async def start_within_size(self, end_offset: Callable[[], int], config: LogConfig | None = None) -> int:
         """Return where the log should start so that it has not much more than `retention.bytes`, if a cut would follow;
-        otherwise 0. It is at most `end_offset`.
+        otherwise 0. It is at most `end_offset`. `config` replaces the log's own settings.
         """
         log = self._log
 
         def find(*, reads: DiskReads) -> int:
-            first, config = log.segments[0], log.config
-            surplus = sum(segment.size for segment in log.segments) - config.retention_bytes
-            if not config.deletes or config.retention_bytes < 0 or not self._is_worthwhile(first, surplus):
+            settings = config or log.config
+            if not settings.deletes or settings.retention_bytes < 0:
                 return 0
-            first.load_indexes(reads)
-            return min(first.index.floor_of_position(surplus), end_offset())
+            surplus = sum(segment.size for segment in log.segments) - settings.retention_bytes
+            for segment in log.segments:
+                if surplus < segment.size or segment is log.active:
+                    break
+                surplus -= segment.size
+            if not self._is_worthwhile(segment, surplus):
+                return 0
+            segment.load_indexes(reads)
+            return min(segment.index.floor_of_position(surplus), end_offset())
 
         try:
             return await read_without_blocking(find)

@@ -40,6 +40,8 @@ from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
 from ottla.cluster.membership.lineage import lineage
 from ottla.cluster.membership.quorum_port import QuorumPort
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.messaging.finished.retention import FinishedRetention
+from ottla.cluster.messaging.finished.survey import GroupSurvey
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.node.environment import BrokerEnvironment
@@ -131,6 +133,8 @@ class Broker:
 
         self.transactions = TransactionServices(self)
         self.shares = ShareServices(self)
+        survey = GroupSurvey(self.coordinators, self.shares.coordinators.states, self.metadata, self.lease, self.rpc)
+        self.finished = FinishedRetention(self.replicas, survey, self.delete_records, self.housekeeping, directory.disk)
         # Other nodes forward calls to it, even if this one has no gRPC listener.
         self.group_admin = GrpcGroupAdmin(
             self.groups, self.shares.groups, self.group_location.topic, self.advertised_metadata, self.rpc
@@ -374,7 +378,10 @@ class Broker:
             check_store=lambda url: self.object_storage.check_store(url),
         )
         self.forwarded_deletes = DeleteRecordsForwarder(
-            self.delete_records, self.rpc, PartitionLeaderLocator(self.admin)
+            self.delete_records,
+            self.rpc,
+            PartitionLeaderLocator(self.admin),
+            lambda: self.finished.survey.for_one_request(),
         )
         self.acls = AclService(self.admin, self.authorizer)
         self.users = ScramUserService(self.admin, self.authorizer)

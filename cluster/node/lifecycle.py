@@ -54,6 +54,7 @@ class Lifecycle:
                         broker.housekeeping.run_checkpoints(
                             broker.environment.recovery_cost_max, lambda: broker.clock.is_compared
                         ),
+                        broker.finished.run_retention(broker.config.log_retention_check_interval_ms),
                         broker.repairs.run_repairs(),
                         broker.scrub.run_scrubs(),
                         broker.object_storage.run_when_needed(),

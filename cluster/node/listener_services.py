@@ -76,7 +76,7 @@ def grpc_services(
         unsent,
     )
     return GrpcServices(
-        GrpcTopics(listener, broker.node_id, admin, broker.quorum, broker.forwarded_deletes),
+        GrpcTopics(listener, broker.node_id, admin, broker.quorum, broker.forwarded_deletes, authorizer),
         GrpcConfigs(admin, ClientQuotaService(admin)),
         GrpcAccess(broker.acls, broker.users),
         GrpcQuorum(admin, broker.quorum),
@@ -87,6 +87,8 @@ def grpc_services(
             authorizer,
             broker.shares.reached_limits,
             broker.shares.troubles,
+            broker.messaging.delay_leader,
+            broker.clock,
         ),
         GrpcTransactions(broker.transactions.admin, broker.transactions.open_transactions, broker.clock),
         GrpcBackups(admin, broker.object_storage, authorizer),

@@ -11,6 +11,8 @@ RECOVERY_COST_MAX = 60_000
 """That is about a second of work, or 240 MB of large batches."""
 CHECKPOINTS_PER_ROUND_MAX = 30
 """Each needs two or three syncs. With thousands of busy logs, a longer start is better than slower writes."""
+CHECKPOINTS_AT_ONCE = 4
+"""For a deletion in many partitions. Their syncs share the threads with those that producers wait for."""
 
 
 def logs_to_checkpoint[T](recovery_costs: Mapping[T, int], limit: int) -> list[T]:

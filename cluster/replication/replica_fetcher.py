@@ -39,6 +39,7 @@ import msgspec
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream
+from ottla.cluster.replication.checkpoint_choice import CHECKPOINTS_AT_ONCE
 from ottla.cluster.replication.frames import (
     PARTITIONS_MAX,
     WINDOW_BYTES,
@@ -59,7 +60,7 @@ from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.common import formats
 from ottla.common.backoff import Backoff
 from ottla.common.clock import Clock
-from ottla.common.concurrency import run_until_first_ends
+from ottla.common.concurrency import map_at_once, run_until_first_ends
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.storage.append_times import AppendTimes
@@ -398,17 +399,17 @@ class ReplicaFetcher:
                     self._has_new_starts.set()
 
     async def _store_starts(self) -> None:
-        """Make the leader's deletions durable, one log at a time, and acknowledge them."""
+        """Make the leader's deletions durable, a few logs at a time, and acknowledge them."""
         while True:
             await self._has_new_starts.wait()
             self._has_new_starts.clear()
             while self._new_starts:
-                identity = next(iter(self._new_starts))
-                del self._new_starts[identity]
-                if (following := self._following.get(identity)) is not None:
-                    await self._store_start(following.partition)
+                await map_at_once(self._store_start, _pop_partitions(self._new_starts), CHECKPOINTS_AT_ONCE)
 
-    async def _store_start(self, partition: Partition) -> None:
+    async def _store_start(self, identity: TopicIdPartition) -> None:
+        if (following := self._following.get(identity)) is None:
+            return
+        partition = following.partition
         try:
             if partition.log.maintenance.durable_start_offset < partition.log.local_start_offset:
                 await partition.log.maintenance.checkpoint()

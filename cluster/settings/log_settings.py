@@ -72,7 +72,8 @@ def _with_object_store(log: LogConfig, layers: ConfigLayers) -> LogConfig:
     if log.compacts or not topic_value(layers, TIERED_KEY):
         return structs.replace(log, is_backed_up=True)
     local_ms, local_bytes = (topic_value(layers, f"local.retention.{unit}") for unit in ("ms", "bytes"))
-    if layers.has_ottla_defaults and log.keeps_everything and local_ms == AS_TOTAL and local_bytes < 0:
+    keeps_unfinished = structs.replace(log, retention_finished_ms=-1).keeps_everything
+    if layers.has_ottla_defaults and keeps_unfinished and local_ms == AS_TOTAL and local_bytes < 0:
         # Otherwise tiering would never free the disks. The store keeps the records.
         local_ms = WEEK_MS
     return structs.replace(
@@ -97,6 +98,7 @@ def log_config(layers: ConfigLayers) -> LogConfig:
         max_message_bytes=config.max_message_bytes,
         retention_ms=config.retention_ms,
         retention_bytes=max(config.retention_bytes, -1),
+        retention_finished_ms=config.retention_finished_ms,
         compression_type=config.compression_type,
         cleanup_policy=("compact,delete" if config.cleanup_policy == "delete,compact" else config.cleanup_policy),
         delete_retention_ms=config.delete_retention_ms,

@@ -196,7 +196,17 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(
             ge=INT64_MIN,
             le=INT64_MAX,
-            description="The oldest segments are deleted while a partition is larger than this; negative: no limit.",
+            description="The oldest records are deleted while a partition is larger than this; negative: no limit.",
+        ),
+    ] = -1
+    retention_finished_ms: Annotated[
+        int,
+        Meta(
+            ge=-1,
+            le=INT64_MAX,
+            description="Records are deleted this long after all groups of the topic have finished them; -1: never. "
+            "Nothing is deleted without a group. Readers without a group, and later or deleted groups, are not "
+            "protected. It needs metadata level 9. Kafka does not have this key.",
         ),
     ] = -1
     retention_ms: Annotated[
@@ -736,6 +746,7 @@ def _broker_keys() -> dict[str, Definition]:
 
 TOPIC_KEYS = types.MappingProxyType(dict(sorted(definitions(TopicConfig).items())))
 BROKER_KEYS = types.MappingProxyType(_broker_keys())
+FINISHED_KEY = "retention.finished.ms"
 PROTOBUF_MESSAGE_KEY = "console.protobuf.message"
 THROTTLED_REPLICAS_KEYS = frozenset(
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"]
@@ -756,5 +767,6 @@ KAFKA_TOPIC_KEYS = frozenset(
 
 assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS - KAFKA_TOPIC_KEYS - {
     TIERED_KEY,
+    FINISHED_KEY,
     PROTOBUF_MESSAGE_KEY,
 }

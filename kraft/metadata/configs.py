@@ -15,7 +15,7 @@ from ottla.kraft.metadata.config_definitions import (
 )
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
-from ottla.kraft.metadata.effective_config import check, check_together, topic_resource
+from ottla.kraft.metadata.effective_config import check, check_finished_retention, check_together, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
 from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
 from ottla.kraft.metadata.kafka_settings import is_ignored, is_ignored_for_topics
@@ -118,7 +118,8 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
         after = {key: value for key, value in old.items() if key not in change.unset} | parsed
         config_layers = draft.config_layers()
         if resource.type == ResourceType.TOPIC:
-            check_together(structs.replace(config_layers, topic=after))
+            check_together(layers := structs.replace(config_layers, topic=after))
+            check_finished_retention(resource.name, layers, draft.delta.metadata_level)
         elif resource == CLUSTER:
             check_together(structs.replace(config_layers, cluster=after))
         return {**parsed, **dict.fromkeys(change.unset)}

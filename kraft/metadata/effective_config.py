@@ -12,10 +12,12 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec import Struct
 
+from ottla.common.formats import LEVEL_9
 from ottla.kraft.metadata.cluster_defaults import OTTLA, OWN_DEFAULTS, chosen_defaults
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     CLUSTER_ONLY_KEYS,
+    FINISHED_KEY,
     TOPIC_KEYS,
     TOPIC_SYNONYMS,
     BrokerConfig,
@@ -34,6 +36,7 @@ from ottla.kraft.metadata.topic_names import (
     OFFSETS_TOPIC,
     SHARE_STATE_TOPIC,
     TRANSACTIONS_TOPIC,
+    is_internal,
 )
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
@@ -261,6 +264,23 @@ def check_together(layers: ConfigLayers) -> None:
         )
     if topic_value(layers, TIERED_KEY):
         _check_tiered(layers)
+
+
+def check_finished_retention(topic: str, layers: ConfigLayers, metadata_level: int) -> None:
+    """Check that a topic may have its `retention.finished.ms`. Raises InvalidConfigError."""
+    if FINISHED_KEY in layers.topic and metadata_level < LEVEL_9:
+        raise InvalidConfigError(
+            f"{FINISHED_KEY} needs metadata level 9, but the cluster has {metadata_level}: see "
+            "docs/operations/upgrades.md"
+        )
+    if topic_value(layers, FINISHED_KEY) < 0:
+        return
+    if is_internal(topic):
+        raise InvalidConfigError(f"{FINISHED_KEY}: {topic} is a group's own topic, whose records no commit finishes")
+    if (policy := topic_value(layers, "cleanup.policy")) != "delete":
+        raise InvalidConfigError(
+            f"{FINISHED_KEY} is for jobs, so it needs cleanup.policy=delete and not {policy!r}: unset one of them"
+        )
 
 
 def _check_tiered(layers: ConfigLayers) -> None:

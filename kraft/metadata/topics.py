@@ -11,7 +11,7 @@ from ottla.common.wording import counted
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata.configs import normalised
 from ottla.kraft.metadata.draft import ControllerResult, Draft
-from ottla.kraft.metadata.effective_config import broker_value, check_together, topic_resource
+from ottla.kraft.metadata.effective_config import broker_value, check_finished_retention, check_together, topic_resource
 from ottla.kraft.metadata.errors import (
     FencedLeaderEpochError,
     InvalidPartitionsError,
@@ -59,7 +59,8 @@ def _create(draft: Draft, new: NewTopic, voters: Collection[int]) -> CreatedTopi
     """Validate everything, then emit the records: a refused topic leaves no record behind."""
     resource = topic_resource(new.name)
     configs: Mapping[str, str] = normalised(resource, new.configs)
-    check_together(structs.replace(draft.config_layers(), topic=configs))
+    check_together(layers := structs.replace(draft.config_layers(), topic=configs))
+    check_finished_retention(new.name, layers, draft.delta.metadata_level)
     replicas = _replicas(draft, new, voters)
     topic_id = draft.new_uuid()
     draft.emit(Topic(name=new.name, topic_id=topic_id))

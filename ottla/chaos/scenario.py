@@ -39,7 +39,7 @@ ShareAction = Literal["acknowledge", "renew", "expire", "close", "kill"]
 """What a share consumer does with the records of a response; docs/reference/scenarios.md describes each."""
 FaultMoment = Literal["after a commit", "before a commit", "during work"]
 """When a fault of a service does the most harm; `apps/backlog.py` explains each."""
-StorageTopic = Literal["compacted", "trimmed", "tiered", "chained"]
+StorageTopic = Literal["compacted", "trimmed", "finished", "tiered", "chained"]
 ReplicaDamage = Literal["flip", "zero", "lose-tail", "lose-segment", "lose-folder", "roll-back"]
 _PLAIN_ROLES = (
     "any|all|host|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"

@@ -2,16 +2,20 @@
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from decimal import Decimal
 from typing import Annotated, Any
 
 import typer
 
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.terminal import echo
+from ottla.cli.trim import UNPROTECTED
 from ottla.client.admin import Admin
 from ottla.client.errors import NoBrokerError
 from ottla.client.maintenance.deleting_settings import deleting_changes
-from ottla.common.wording import listed
+from ottla.client.maintenance.trimming import bytes_beyond_retention
+from ottla.common.commands import command_line
+from ottla.common.wording import human_size, listed
 from ottla.v1 import admin_pb2
 
 Set = Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="Set a value. Can be repeated.")]
@@ -68,6 +72,7 @@ def show_or_change(
     if not changes and not unset:
         _print(runner.ask_admin(bootstrap, lambda admin: _entries(admin, resource)), json=json)
         return
+    announce_freed_space(bootstrap, resource, changes, unset)
     if exits.may_ask(yes=yes):
         confirm_deletions(bootstrap, resource, whose, changes, unset)
     runner.ask_admin(bootstrap, lambda admin: admin.alter_configs(resource, set_=changes, unset=unset))
@@ -77,6 +82,25 @@ def show_or_change(
         *(f"set {key}={value} for {whose}" for key, value in changes.items()),
         *(f"unset {key} for {whose}" for key in unset),
     )
+
+
+def announce_freed_space(
+    bootstrap: str, resource: admin_pb2.ConfigResource, set_: Mapping[str, str], unset: Sequence[str]
+) -> None:
+    """Say how much space a topic's new retention is going to free."""
+    if resource.type != admin_pb2.RESOURCE_TYPE_TOPIC or not any(key.startswith("retention.") for key in set_):
+        return
+
+    async def count(admin: Admin) -> int | None:
+        await admin.alter_configs(resource, set_=set_, unset=unset, validate_only=True)
+        ms, size = (int(Decimal(set_.get(key, -1))) for key in ("retention.ms", "retention.bytes"))
+        return await bytes_beyond_retention(admin, resource.name, ms, size) if max(ms, size) >= 0 else None
+
+    if (freed := runner.ask_admin(bootstrap, count)) is not None:
+        echo(f"Within a minute, this retention frees {human_size(freed)} on all nodes together.", err=True)
+    if not set_.get("retention.finished.ms", "-").lstrip().startswith("-"):
+        command = command_line("ottla topics trim {} --finished", resource.name)
+        echo(f"{UNPROTECTED} The time begins now; `{command}` frees space at once.", err=True)
 
 
 def confirm_deletions(

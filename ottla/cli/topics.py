@@ -6,7 +6,7 @@ import typer
 
 from ottla.cli import exits, min_insync_replicas, params, reports, runner
 from ottla.cli.completion import Topic, topic_names
-from ottla.cli.configs import Set, Unset, Yes, confirm_deletions, show_or_change
+from ottla.cli.configs import Set, Unset, Yes, announce_freed_space, confirm_deletions, show_or_change
 from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, partition_storage, table, topic_sizes
 from ottla.client.admin import Admin
@@ -250,6 +250,7 @@ def alter(
         runner.ask_admin(
             bootstrap, lambda admin: admin.create_partitions(topic, partitions, move_keys=move_keys, validate_only=True)
         )
+    announce_freed_space(bootstrap, _resource(topic), configs, delete_config or [])
     if exits.may_ask(yes=yes):
         confirm_deletions(bootstrap, _resource(topic), topic, configs, delete_config or [])
 

@@ -1,16 +1,22 @@
 """`ottla topics trim`: deletes old records of a topic."""
 
-import sys
+from collections.abc import Sequence
 from typing import Annotated
 
 import typer
 
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import Topic
+from ottla.cli.terminal import echo
 from ottla.cli.times import FORMATS, echo_time, time_ms
 from ottla.client.admin import Admin
-from ottla.client.maintenance.trimming import trim_topic
+from ottla.client.maintenance.trimming import ALL, FINISHED, trim_topic, waiting_delays, waiting_retries
 from ottla.common.clock import real_time
+from ottla.common.commands import command_line
+from ottla.common.wording import counted, human_size
+from ottla.v1 import admin_pb2 as pb
+
+UNPROTECTED = "Readers without a group, and groups that begin later or were deleted, do not keep any record."
 
 
 def trim(
@@ -24,6 +30,14 @@ def trim(
     timestamp: Annotated[
         str, typer.Option("--timestamp", "-t", help=f"Delete the records before a time, {FORMATS}.")
     ] = "",
+    finished: Annotated[
+        bool,
+        typer.Option(
+            "--finished",
+            help="Delete only what all of the topic's groups have finished. This does not protect readers without a "
+            "group, or groups that begin later or were deleted.",
+        ),
+    ] = False,
     partition: Annotated[
         list[int] | None, typer.Option("--partition", "-p", help="A partition to trim. Can be repeated. Default: all.")
     ] = None,
@@ -33,30 +47,70 @@ def trim(
 ) -> None:
     """Permanently delete a topic's oldest records.
 
-    Examples: ottla topics trim orders --timestamp 2026-11-23; ottla topics trim orders -p 0 -o 1000
+    Examples: ottla topics trim jobs --finished; ottla topics trim orders --timestamp 2026-11-23
     """
-    if bool(offset) == bool(timestamp):
-        raise typer.BadParameter("use --offset or --timestamp")
-    if offset and offset != "latest" and not offset.isdigit():
+    if bool(offset) + bool(timestamp) + finished != 1:
+        raise typer.BadParameter("use --offset, --timestamp or --finished")
+    if offset and offset != "latest" and not (offset.isascii() and offset.isdigit()):
         raise typer.BadParameter(f"{offset!r} is neither latest nor a number", param_hint="--offset")
     before_ms = _past_time_ms(timestamp) if timestamp else None
-    if not yes and sys.stdin.isatty():
+    before_offset = int(offset) if offset.isdigit() else FINISHED if finished else ALL
+    if finished:
+        echo(UNPROTECTED, err=True)
+    if exits.may_ask(yes=yes):
         limit = f"offset {offset}" if offset else "that time"
         records = "all records" if offset == "latest" else f"the records before {limit}"
         place = ", ".join(f"{topic}-{number}" for number in partition) if partition else f"every partition of {topic}"
-        if not typer.confirm(f"Permanently delete {records} in {place}?", err=True):
-            exits.fail("nothing was deleted")
+        question = f"Permanently delete {'the finished records' if finished else records} in {place}?"
+        exits.confirm(question, "nothing was deleted")
 
-    async def work(admin: Admin) -> list[tuple[int, int]]:
-        before_offset = int(offset) if offset.isdigit() else -1
-        return await trim_topic(admin, topic, partition or [], before_offset=before_offset, before_ms=before_ms)
+    async def work(admin: Admin) -> tuple[list[pb.RecordsDeleted], list[str]]:
+        results = await trim_topic(admin, topic, partition or [], before_offset=before_offset, before_ms=before_ms)
+        trimmed = [result.partition for result in results if not result.HasField("error")]
+        return results, await _remaining_jobs(admin, topic, trimmed) if trimmed else []
 
-    starts = runner.ask_admin(bootstrap, work)
-    reports.report(
-        json,
-        [{"topic": topic, "partition": number, "log_start_offset": start} for number, start in starts],
-        *(f"{topic}-{number} now begins at offset {start}" for number, start in starts),
+    results, remaining = runner.ask_admin(bootstrap, work)
+    _report([result for result in results if not result.HasField("error")], remaining, json=json)
+    if failed := [result for result in results if result.HasField("error")]:
+        others = f" ({counted(len(failed) - 1, 'more partition')} failed, too)" if len(failed) > 1 else ""
+        exits.fail(f"{failed[0].error.message}{others}")
+
+
+def _report(results: Sequence[pb.RecordsDeleted], remaining: Sequence[str], *, json: bool) -> None:
+    facts = [
+        {
+            "topic": result.topic,
+            "partition": result.partition,
+            "log_start_offset": result.log_start_offset,
+            "freed_bytes": result.freed_bytes if result.HasField("freed_bytes") else None,
+            "kept_because": result.kept_because,
+        }
+        for result in results
+    ]
+    lines = (
+        f"{result.topic}-{result.partition} now begins at offset {result.log_start_offset}"
+        + (f": {result.kept_because}" if result.kept_because else "")
+        for result in results
     )
+    reports.report(json, facts, *lines)
+    if results and all(result.HasField("freed_bytes") for result in results):
+        freed = human_size(sum(result.freed_bytes for result in results))
+        echo(f"Within a minute, this frees {freed} in each copy of the topic.", err=True)
+    for line in remaining:
+        echo(line, err=True)
+
+
+async def _remaining_jobs(admin: Admin, topic: str, partitions: Sequence[int]) -> list[str]:
+    """Say which jobs are stored elsewhere, so that they still run."""
+    lines = []
+    for group, count in (await waiting_retries(admin, topic, partitions)).items():
+        retries = "an unknown number of retries" if count is None else counted(count, "retry", "retries")
+        lines.append(f"Group {group!r} keeps {retries}: see `{command_line('ottla retries list {}', group)}`.")
+    if (delayed := await waiting_delays(admin, topic, partitions)) is None:
+        lines.append("Delayed records that are not due yet stay. Their number is unknown.")
+    elif delayed:
+        lines.append(f"{counted(delayed, 'delayed record stays', 'delayed records stay')}, to be appended when due.")
+    return lines
 
 
 def _past_time_ms(text: str) -> int:

@@ -196,12 +196,24 @@ class Admin:
         Args:
             topic: The name of the topic.
             partition: The number of the partition.
-            before_offset: The first offset that stays; -1 deletes all committed records.
+            before_offset: The first offset that stays; -1 deletes all committed records, and -2 those that all groups
+                of the topic have finished.
 
         Returns:
             The new log start offset.
         """
         return await topics.delete_records(self._calls, topic, partition, before_offset)
+
+    async def delete_records_many(self, offsets: Mapping[tuple[str, int], int]) -> list[pb.RecordsDeleted]:
+        """Delete the oldest records of several partitions at once. Each succeeds or fails independently.
+
+        Args:
+            offsets: The `before_offset` of `delete_records` by (topic, partition).
+
+        Returns:
+            The result of each partition.
+        """
+        return await topics.delete_records_many(self._calls, offsets)
 
     async def elect_leaders(
         self, partitions: Sequence[tuple[str, int]] = (), *, unclean: bool = False
@@ -700,17 +712,19 @@ class Admin:
 
     # The data directory of a node: logs, stray logs and damage.
 
-    async def log_dir(self, node_id: int, topics: Sequence[str] = ()) -> pb.DescribeLogDirsResponse:
+    async def log_dir(
+        self, node_id: int, topics: Sequence[str] = (), *, retention: pb.Retention | None = None
+    ) -> pb.DescribeLogDirsResponse:
         """Describe the logs in a node's data directory.
 
         Args:
             node_id: The id of the node.
             topics: The topics; by default all.
+            retention: Also say how much space these settings would free.
         """
         await self._calls.view.refresh([])
-        return await self._calls.ask(
-            lambda stub: stub.DescribeLogDirs, pb.DescribeLogDirsRequest(topics=topics), node_id=node_id
-        )
+        request = pb.DescribeLogDirsRequest(topics=topics, retention=retention)
+        return await self._calls.ask(lambda stub: stub.DescribeLogDirs, request, node_id=node_id)
 
     async def read_stray_log(self, node_id: int, folder: str, offset: int) -> bytes:
         """Read record batches of a stray log.

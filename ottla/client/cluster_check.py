@@ -98,7 +98,7 @@ class _CheckAttempt:
             problems += damage[:DAMAGE_MAX]
             if len(damage) > DAMAGE_MAX:
                 problems.append(f"{counted(len(damage) - DAMAGE_MAX, 'more finding')} about damage")
-            warnings = [*_stray_logs(stray_logs_in(responses)), *disk_warnings(responses)]
+            warnings = [*_stray_logs(stray_logs_in(responses)), *await disk_warnings(admin, responses)]
             if any(topic.uses_object_store for topic in topics):
                 self.waits_for = "the state of the backup"
                 if (backup := await admin.backup_status()).loss_count:

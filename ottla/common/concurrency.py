@@ -5,7 +5,7 @@ again wants to end with the first task, and to handle that task's own error.
 """
 
 import asyncio
-from collections.abc import Awaitable, Collection, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
 from typing import Any
 
 
@@ -111,6 +111,20 @@ def cancelled_by_us() -> bool:
     """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
+
+
+async def map_at_once[T, U](work: Callable[[T], Awaitable[U]], items: Sequence[T], limit: int) -> list[U]:
+    """Work on up to `limit` items at a time, and return the results in their order. Raises as `run_to_their_ends`."""
+    waiting, results = iter(enumerate(items)), dict[int, U]()
+
+    async def work_on_next_items() -> None:
+        for index, item in waiting:
+            results[index] = await work(item)
+            # Work that never waits would otherwise hold the loop for all items.
+            await asyncio.sleep(0)
+
+    await run_to_their_ends(work_on_next_items() for _ in range(min(limit, len(items))))
+    return [results[index] for index in range(len(items))]
 
 
 async def run_to_their_ends[T](work: Iterable[Awaitable[T]]) -> list[T]:

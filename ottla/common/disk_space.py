@@ -4,7 +4,7 @@
 """
 
 import heapq
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from ottla.common.commands import command_line
 from ottla.common.wording import human_size, listed, named_nodes
@@ -38,12 +38,17 @@ def retention_command(topic: str) -> str:
     return f"`{command_line('ottla topics alter {} --config retention.ms=604800000', topic)}`"
 
 
-def space_advice(without_retention: Mapping[str, int]) -> str:
+def space_advice(without_retention: Mapping[str, int], with_groups: Container[str] = ()) -> str:
     """Say how to gain space, given the bytes that a node has of each topic without a retention."""
     if not (largest := largest_topics(without_retention)):
         return "Enlarge the volume, or shorten the retention of large topics: `ottla topics list --long` shows them."
     names = listed(f"{topic} ({human_size(size)})" for topic, size in largest)
+    growing, topic = f"Without a retention, {names} only grow{'s' * (len(largest) == 1)}.", largest[0][0]
+    if topic not in with_groups:
+        return f"{growing} Enlarge the volume, or set one: {retention_command(topic)} deletes records after seven days."
+    trim = command_line("ottla topics trim {} --finished", topic)
+    alter = command_line("ottla topics alter {} --config retention.finished.ms=3600000", topic)
     return (
-        f"Without a retention, {names} only grow{'s' * (len(largest) == 1)}. Enlarge the volume, or set one: "
-        f"{retention_command(largest[0][0])} deletes records after seven days."
+        f"{growing} Enlarge the volume, or delete what all groups have finished: `{trim}` does it now, and `{alter}` "
+        "always after an hour."
     )

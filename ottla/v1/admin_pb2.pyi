@@ -888,7 +888,9 @@ class RecordsToDelete(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     before_offset: _builtins.int
-    """Deletes the records before this offset; -1: all up to the high watermark."""
+    """Deletes the records before this offset; -1: all up to the high watermark. -2: those that all of the topic's groups
+    have finished, which needs metadata level 9. Readers without a group, and later or deleted groups, keep none.
+    """
     def __init__(
         self,
         *,
@@ -932,10 +934,16 @@ class RecordsDeleted(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
+    FREED_BYTES_FIELD_NUMBER: _builtins.int
+    KEPT_BECAUSE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     log_start_offset: _builtins.int
     """The new log start offset."""
+    freed_bytes: _builtins.int
+    """Only the leader itself answers with the next two. The space that its replica frees within a minute."""
+    kept_because: _builtins.str
+    """For -2: why the remaining records stay. It is a text for people."""
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
     def __init__(
@@ -945,12 +953,16 @@ class RecordsDeleted(_message.Message):
         partition: _builtins.int = ...,
         error: _common_pb2.Error | None = ...,
         log_start_offset: _builtins.int = ...,
+        freed_bytes: _builtins.int | None = ...,
+        kept_because: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_freed_bytes", b"_freed_bytes", "error", b"error", "freed_bytes", b"freed_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "log_start_offset", b"log_start_offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_freed_bytes", b"_freed_bytes", "error", b"error", "freed_bytes", b"freed_bytes", "kept_because", b"kept_because", "log_start_offset", b"log_start_offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__freed_bytes: _TypeAlias = _typing.Literal["freed_bytes"]  # noqa: Y015
+    _WhichOneofArgType__freed_bytes: _TypeAlias = _typing.Literal["_freed_bytes", b"_freed_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__freed_bytes) -> _WhichOneofReturnType__freed_bytes | None: ...
 
 Global___RecordsDeleted: _TypeAlias = RecordsDeleted  # noqa: Y015
 
@@ -1796,22 +1808,99 @@ class DescribeLogDirsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     TOPICS_FIELD_NUMBER: _builtins.int
+    RETENTION_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Empty: all."""
+
+    @_builtins.property
+    def retention(self) -> Global___Retention:
+        """Asks for the `expired_bytes` that the replicas would have with these settings. It changes nothing."""
 
     def __init__(
         self,
         *,
         topics: _abc.Iterable[_builtins.str] | None = ...,
+        retention: Global___Retention | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["retention", b"retention"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["retention", b"retention", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeLogDirsRequest: _TypeAlias = DescribeLogDirsRequest  # noqa: Y015
+
+@_typing.final
+class Retention(_message.Message):
+    """Values of `retention.ms` and `retention.bytes`; -1: no limit."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MS_FIELD_NUMBER: _builtins.int
+    BYTES_FIELD_NUMBER: _builtins.int
+    ms: _builtins.int
+    bytes: _builtins.int
+    def __init__(
+        self,
+        *,
+        ms: _builtins.int = ...,
+        bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes", b"bytes", "ms", b"ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Retention: _TypeAlias = Retention  # noqa: Y015
+
+@_typing.final
+class DelayedRecords(_message.Message):
+    """The delayed records that a node keeps for one partition until they are due."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    partition: _builtins.int
+    records: _builtins.int
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        records: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "records", b"records", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DelayedRecords: _TypeAlias = DelayedRecords  # noqa: Y015
+
+@_typing.final
+class DelayedRecordsList(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___DelayedRecords]: ...
+    def __init__(
+        self,
+        *,
+        partitions: _abc.Iterable[Global___DelayedRecords] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DelayedRecordsList: _TypeAlias = DelayedRecordsList  # noqa: Y015
 
 @_typing.final
 class ReplicaLog(_message.Message):
@@ -1831,6 +1920,7 @@ class ReplicaLog(_message.Message):
     UPLOADED_OFFSET_FIELD_NUMBER: _builtins.int
     OBSTACLE_FIELD_NUMBER: _builtins.int
     GROWS_WITHOUT_LIMIT_FIELD_NUMBER: _builtins.int
+    EXPIRED_BYTES_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     size_bytes: _builtins.int
@@ -1849,6 +1939,8 @@ class ReplicaLog(_message.Message):
     """From the leader: why it does not upload or free its disk. The details need ALTER on the cluster."""
     grows_without_limit: _builtins.bool
     """It fills the disk for lack of a retention."""
+    expired_bytes: _builtins.int
+    """The space that the request's `retention` would free now."""
     def __init__(
         self,
         *,
@@ -1864,12 +1956,15 @@ class ReplicaLog(_message.Message):
         uploaded_offset: _builtins.int = ...,
         obstacle: _builtins.str = ...,
         grows_without_limit: _builtins.bool = ...,
+        expired_bytes: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_expired_bytes", b"_expired_bytes", "expired_bytes", b"expired_bytes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["grows_without_limit", b"grows_without_limit", "leads", b"leads", "local_start_offset", b"local_start_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "obstacle", b"obstacle", "offset_lag", b"offset_lag", "partition", b"partition", "remote_bytes", b"remote_bytes", "size_bytes", b"size_bytes", "topic", b"topic", "uploaded_offset", b"uploaded_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expired_bytes", b"_expired_bytes", "expired_bytes", b"expired_bytes", "grows_without_limit", b"grows_without_limit", "leads", b"leads", "local_start_offset", b"local_start_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "obstacle", b"obstacle", "offset_lag", b"offset_lag", "partition", b"partition", "remote_bytes", b"remote_bytes", "size_bytes", b"size_bytes", "topic", b"topic", "uploaded_offset", b"uploaded_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__expired_bytes: _TypeAlias = _typing.Literal["expired_bytes"]  # noqa: Y015
+    _WhichOneofArgType__expired_bytes: _TypeAlias = _typing.Literal["_expired_bytes", b"_expired_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__expired_bytes) -> _WhichOneofReturnType__expired_bytes | None: ...
 
 Global___ReplicaLog: _TypeAlias = ReplicaLog  # noqa: Y015
 
@@ -2017,6 +2112,7 @@ class DescribeLogDirsResponse(_message.Message):
     UNREADABLE_LOGS_FIELD_NUMBER: _builtins.int
     REACHED_SHARE_LIMITS_FIELD_NUMBER: _builtins.int
     SHARE_WARNINGS_FIELD_NUMBER: _builtins.int
+    DELAYED_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     log_dir: _builtins.str
     total_bytes: _builtins.int
@@ -2044,6 +2140,10 @@ class DescribeLogDirsResponse(_message.Message):
         most ten. Several nodes may have the same one.
         """
 
+    @_builtins.property
+    def delayed(self) -> Global___DelayedRecordsList:
+        """Only if the request names topics. It is absent while the node is still loading its delayed records."""
+
     def __init__(
         self,
         *,
@@ -2057,10 +2157,11 @@ class DescribeLogDirsResponse(_message.Message):
         unreadable_logs: _abc.Iterable[_builtins.str] | None = ...,
         reached_share_limits: _abc.Iterable[_builtins.str] | None = ...,
         share_warnings: _abc.Iterable[_builtins.str] | None = ...,
+        delayed: Global___DelayedRecordsList | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["delayed", b"delayed"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged_ranges", b"damaged_ranges", "log_dir", b"log_dir", "node_id", b"node_id", "reached_share_limits", b"reached_share_limits", "replicas", b"replicas", "share_warnings", b"share_warnings", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "unreadable_logs", b"unreadable_logs", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged_ranges", b"damaged_ranges", "delayed", b"delayed", "log_dir", b"log_dir", "node_id", b"node_id", "reached_share_limits", b"reached_share_limits", "replicas", b"replicas", "share_warnings", b"share_warnings", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "unreadable_logs", b"unreadable_logs", "usable_bytes", b"usable_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

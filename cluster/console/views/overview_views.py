@@ -31,6 +31,7 @@ from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata.degradation import Reason
+from ottla.kraft.metadata.topic_names import is_internal
 
 OVERVIEW = "/api/v1/overview"
 PROBLEMS_MAX = 20
@@ -117,14 +118,18 @@ class OverviewViews:
             problems += [
                 silent_node_problem(node_id) for node_id in state.missing_nodes if node_id not in facts.unavailable
             ]
+        groups = await self._groups(state, rights)
+        with_groups = {topic async for group in in_slices(groups) for topic in group.topics if not is_internal(topic)}
         for node_id, report in state.nodes.items():
             without_retention = {
                 name: sum(replica.size_bytes for replica in topic.replicas.values())
                 async for name, topic in in_slices(report.topics.items())
                 if topic.grows_without_limit and rights.sees_topic(name)
             }
-            problems += node_problems(node_id, report.status, state.at_ms, facts.replaceable, without_retention)
-        async for group in in_slices(await self._groups(state, rights), 20):
+            problems += node_problems(
+                node_id, report.status, state.at_ms, facts.replaceable, without_retention, with_groups
+            )
+        async for group in in_slices(groups, 20):
             problems += group_problems(group)
         return most_serious_first(problems)
 

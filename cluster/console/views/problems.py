@@ -211,6 +211,7 @@ def node_problems(
     now_ms: int,
     replaceable: Collection[int] = (),
     without_retention: Mapping[str, int] = {},
+    with_groups: Collection[str] = (),
 ) -> Iterator[Problem]:
     """Yield the problems that only a node itself knows. without_retention: its bytes of each such topic."""
     node, page = f"Node {node_id}", "/brokers"
@@ -231,7 +232,7 @@ def node_problems(
     free_bytes, total_bytes = status.disk_free_bytes, status.disk_total_bytes
     if is_filling_up(free_bytes=free_bytes, total_bytes=total_bytes, logs_bytes=status.logs_bytes):
         text = f"{node} has {free_bytes / total_bytes:.0%} of its disk space left."
-        yield Problem("warning", text, space_advice(without_retention), "/topics")
+        yield Problem("warning", text, space_advice(without_retention, with_groups), "/topics")
     if status.open_files > OPEN_FILES_MAX * status.open_files_max > 0:
         text = f"{node} has opened {status.open_files:,} of at most {status.open_files_max:,} files."
         yield Problem("warning", text, "Raise its limit (`ulimit -n`), and restart it.", page)

@@ -1,7 +1,8 @@
 """Stores delayed records, as the leader of their partition of `__delayed_records`."""
 
 import asyncio
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Collection, Sequence
 from uuid import UUID
 
 import msgspec
@@ -9,6 +10,7 @@ import msgspec
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
 from ottla.cluster.messaging.delays.requests import RepartitionDelay, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
@@ -86,6 +88,17 @@ class DelayLeader:
         except TimeoutError:
             return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
         return CommittedBatches.of(-1 if refusal is None else Refusal.of(refusal) for refusal in refusals)
+
+    async def count_waiting(self, topics: Collection[str]) -> Counter[DelayTarget] | None:
+        """Return how many records wait here for each partition of these topics; None while some are not loaded."""
+        shards, counts = self.runtime.shards(), Counter[DelayTarget]()
+        if not all(shard.is_loaded for shard in shards):
+            return None
+        for shard in shards:
+            async for delivery in in_slices(list(shard.machine.waiting.values()), 1000):
+                if (target := DelayKey.parse(delivery.name).target).topic in topics:
+                    counts[target] += delivery.records
+        return counts
 
     def _require_room(self) -> None:
         waiting = sum(len(shard.machine.waiting) for shard in self.runtime.shards())

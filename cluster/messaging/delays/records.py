@@ -7,6 +7,8 @@ import msgspec
 
 from ottla.common import formats
 from ottla.errors import ErrorCode, OttlaError
+from ottla.records.batch import HEADER_BYTES, compression_and_count
+from ottla.records.buffer import Buffer
 
 
 class DelayTarget(NamedTuple):
@@ -59,6 +61,15 @@ class _DelayHeader(msgspec.Struct, frozen=True, array_like=True):
     version: int = 1
 
 
+class _DelayBatch(msgspec.Struct, frozen=True, array_like=True):
+    """A `DelayValue` with a view of its batch."""
+
+    due_ms: int
+    topic_id: msgspec.Raw
+    partitions: msgspec.Raw
+    batch: memoryview
+
+
 class DelayRecord(NamedTuple):
     """One record of the log."""
 
@@ -89,6 +100,19 @@ def due_ms_of(value: bytes) -> int:
     return header.due_ms
 
 
+def records_in(value: bytes) -> int:
+    """Return the number of records in a value that `due_ms_of` has accepted; 0 if its batch is malformed."""
+    try:
+        return count_records(_batch_decoder.decode(value).batch)
+    except msgspec.MsgspecError:
+        return 0
+
+
+def count_records(batch: Buffer) -> int:
+    """Return the number of records in a batch; 0 if it is malformed, which its delivery reports."""
+    return compression_and_count(batch)[1] if len(batch) >= HEADER_BYTES else 0
+
+
 def decode(value: bytes) -> DelayValue:
     """Decode a value. Raises UnreadableDelayError."""
     try:
@@ -99,3 +123,4 @@ def decode(value: bytes) -> DelayValue:
 
 _due_decoder = msgspec.msgpack.Decoder(_DelayHeader)
 _decoder = msgspec.msgpack.Decoder(DelayValue)
+_batch_decoder = msgspec.msgpack.Decoder(_DelayBatch)

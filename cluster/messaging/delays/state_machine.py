@@ -14,7 +14,7 @@ import msgspec
 
 from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
-from ottla.cluster.messaging.delays.records import DelayRecord, due_ms_of
+from ottla.cluster.messaging.delays.records import DelayRecord, count_records, due_ms_of, records_in
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 from ottla.storage.producers.request_ids import KEPT_MS
@@ -40,6 +40,7 @@ class PendingDelivery(msgspec.Struct, gc=False):
     due_ms: int
     offset: int
     """Its offset in `__delayed_records`."""
+    records: int = 0
     known_until_ms: int = 0
     """0 if it was not sent yet. Otherwise it may already be in its partition and must not go to another one; until this
     time the partition's log recognizes its request id.
@@ -110,7 +111,7 @@ class DelayStateMachine:
         if value is None:
             self.waiting.pop(name, None)
         else:
-            self.waiting[name] = PendingDelivery(name, due_ms_of(value), self._next_offset)
+            self.waiting[name] = PendingDelivery(name, due_ms_of(value), self._next_offset, records_in(value))
 
     def read_all(self) -> Iterator[None]:
         """Sort the loaded batches by time."""
@@ -132,7 +133,7 @@ class DelayStateMachine:
             if record.value is None:
                 self.waiting.pop(record.name, None)
                 continue
-            delivery = PendingDelivery(record.name, record.value.due_ms, offset)
+            delivery = PendingDelivery(record.name, record.value.due_ms, offset, count_records(record.value.batch))
             self.waiting[delivery.name] = delivery
             heapq.heappush(self._by_time, (delivery.due_ms, offset, delivery))
             if self._by_time[0][2] is delivery:

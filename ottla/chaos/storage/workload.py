@@ -27,6 +27,8 @@ CONFIGS = {
     "compacted": SMALL_SEGMENTS
     | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "500"},
     "trimmed": TRIMMED,
+    # With an index entry for each batch, even these small segments are cut.
+    "finished": {"segment.bytes": "800", "index.interval.bytes": "1", "retention.finished.ms": "500"},
     "tiered": TRIMMED | {"remote.storage.enable": "true", "local.retention.bytes": "0"},
 }
 DELETE_CHANCE = 0.05
@@ -69,6 +71,8 @@ class StorageClients:
             self._tasks.append(tasks.create_task(self._write(kind)))
             if kind in ("trimmed", "tiered"):
                 self._tasks.append(tasks.create_task(self._read_and_delete(self._by_kind[kind])))
+            elif kind == "finished":
+                self._tasks.append(tasks.create_task(self._finish(self._by_kind[kind])))
         self._replays = [ReplayClient(topic, self._target.grpc, self._seed) for topic in self._by_kind.values()]
         self._tasks += [tasks.create_task(self._replay(client)) for client in self._replays]
 
@@ -156,6 +160,21 @@ class StorageClients:
                     # Faults cause the other errors.
                     if error.code == ErrorCode.OFFSET_OUT_OF_RANGE and offset >= topic.start_max:
                         self._report(f"offset {offset} of {topic.name} must be kept: {error}")
+
+    async def _finish(self, topic: WrittenTopic) -> None:
+        """Let two groups commit at their own paces. What one of them has not tried to commit must stay."""
+        tried = {f"{topic.name}-{name}": 0 for name in ("first", "second")}
+        unregistered = list(tried)
+        async with Admin(self._target.grpc) as admin:
+            async for _ in self._steps(self._workload.rate):
+                group = unregistered[0] if unregistered else self._rng.choice(list(tried))
+                if not unregistered:
+                    tried[group] = self._rng.randint(tried[group], len(topic.records))
+                    topic.deleted_before = min(tried.values())
+                # Faults cause the errors.
+                with suppress(ClientError):
+                    await admin.alter_group_offsets(group, {(topic.name, 0): tried[group]})
+                    del unregistered[:1]
 
     async def _read_record(self, consumer: Consumer, topic: WrittenTopic, offset: int) -> None:
         """Look up an acknowledged record by its time, and read it. Raises ClientError."""

@@ -45,7 +45,7 @@ class WrittenTopic:
         self.records: list[Written] = []
         """By offset: an idempotent producer leaves no gaps."""
         self.deleted_before = 0
-        """The highest offset of a DeleteRecords request so far."""
+        """The highest offset so far that a DeleteRecords request has named, or that all groups may have committed."""
 
     @property
     def start_max(self) -> int:

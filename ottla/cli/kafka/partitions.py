@@ -9,7 +9,7 @@ import typer
 from ottla.cli.kafka.options import administer, json_file, tool_parser
 from ottla.cli.terminal import echo
 from ottla.client.admin import Admin
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import ErrorCode
 
 NAMES = "A JSON file: {0}"
 ELECTED = "Successfully completed leader election ({0}) for partitions "
@@ -47,19 +47,16 @@ def kafka_delete_records(context: typer.Context) -> None:
     )
     args = parser.parse_args(context.args)
     entries = args.offset_json_file
-    if not all(isinstance(entry.get("offset"), int) for entry in entries):
+    if not all(isinstance(entry.get("offset"), int) and entry["offset"] >= -1 for entry in entries):
         parser.error("each partition needs an offset, before which records are deleted; -1: all")
 
     async def work(admin: Admin) -> None:
         echo("Executing records delete operation\nRecords delete operation completed:")
-        for entry in entries:
-            topic, partition = entry["topic"], entry["partition"]
-            try:
-                start = await admin.delete_records(topic, partition, entry["offset"])
-            except OttlaError as error:
-                echo(f"partition: {topic}-{partition}\terror: {error}")
-            else:
-                echo(f"partition: {topic}-{partition}\tlow_watermark: {start}")
+        offsets = {(entry["topic"], entry["partition"]): entry["offset"] for entry in entries}
+        for done in await admin.delete_records_many(offsets):
+            failed = done.HasField("error")
+            outcome = f"error: {done.error.message}" if failed else f"low_watermark: {done.log_start_offset}"
+            echo(f"partition: {done.topic}-{done.partition}\t{outcome}")
 
     administer(args, work)
 

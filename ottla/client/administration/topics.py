@@ -1,14 +1,18 @@
 """Requests about topics, their partitions and settings."""
 
 from collections.abc import Mapping, Sequence
+from itertools import batched, starmap
 
 from ottla.client.administration.calls import AdminCalls
 from ottla.client.errors import KeysWouldMoveError, raise_error
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
 from ottla.common.commands import command_line
+from ottla.common.concurrency import run_to_their_ends
 from ottla.retries.topic_names import RETRY_LOG
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
+
+DELETIONS_PER_REQUEST = 1000
 
 
 async def topics(calls: AdminCalls, names: Sequence[str], catch_up: bool) -> list[pb.Topic]:
@@ -64,6 +68,25 @@ async def delete_records(calls: AdminCalls, topic: str, partition: int, before_o
     reply = await calls.ask(lambda stub: stub.DeleteRecords, request, node_id=await calls.leader(topic, partition))
     raise_error(reply.partitions[0])
     return reply.partitions[0].log_start_offset
+
+
+async def delete_records_many(calls: AdminCalls, offsets: Mapping[tuple[str, int], int]) -> list[pb.RecordsDeleted]:
+    await calls.view.refresh(sorted({topic for topic, _ in offsets}))
+    by_leader: dict[int, list[pb.RecordsToDelete]] = {}
+    for (topic, partition), offset in offsets.items():
+        records = pb.RecordsToDelete(topic=topic, partition=partition, before_offset=offset)
+        by_leader.setdefault(calls.view.leader(topic, partition).node_id, []).append(records)
+
+    async def ask(node_id: int, partitions: Sequence[pb.RecordsToDelete]) -> list[pb.RecordsDeleted]:
+        results: list[pb.RecordsDeleted] = []
+        for part in batched(partitions, DELETIONS_PER_REQUEST, strict=False):
+            request, leader = pb.DeleteRecordsRequest(partitions=part), node_id if node_id >= 0 else None
+            results += (await calls.ask(lambda stub: stub.DeleteRecords, request, node_id=leader)).partitions
+        return results
+
+    answers = await run_to_their_ends(starmap(ask, by_leader.items()))
+    results = {(result.topic, result.partition): result for answer in answers for result in answer}
+    return [results[partition] for partition in offsets]
 
 
 async def elect_leaders(

@@ -34,6 +34,7 @@ class Admin:
     client_quotas = blocking(AsyncAdmin.client_quotas)
     alter_client_quotas = blocking(AsyncAdmin.alter_client_quotas)
     delete_records = blocking(AsyncAdmin.delete_records)
+    delete_records_many = blocking(AsyncAdmin.delete_records_many)
     elect_leaders = blocking(AsyncAdmin.elect_leaders)
     reassign = blocking(AsyncAdmin.reassign)
     reassign_many = blocking(AsyncAdmin.reassign_many)

@@ -5,6 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from ottla.client.admin import Admin
+from ottla.client.errors import raise_error
 from ottla.client.maintenance.deleting_settings import deleting_changes
 from ottla.client.maintenance.trimming import trim_topic
 from ottla.client.offsets import OffsetSpec
@@ -124,14 +125,16 @@ class TopicOperations:
             (topic,) = await admin.topics([request.topic])
             chosen = range(len(topic.partitions)) if request.partition is None else [request.partition]
             before = await admin.offsets({(topic.name, partition): OffsetSpec.EARLIEST for partition in chosen})
-            starts = await trim_topic(
+            results = await trim_topic(
                 admin,
                 request.topic,
                 chosen,
                 before_offset=-1 if request.before_offset is None else request.before_offset,
                 before_ms=request.before_ms,
             )
-        deleted = [max(start - before[topic.name, partition].offset, 0) for partition, start in starts]
+        for result in results:
+            raise_error(result)
+        deleted = [max(each.log_start_offset - before[topic.name, each.partition].offset, 0) for each in results]
         return TruncationResult(sum(map(bool, deleted)), deleted_records=sum(deleted))
 
     @route("GET", "/topics/{topic}/settings")

@@ -35,7 +35,9 @@ OTHER: dict[str, str] = {
 }
 # These need an object store: tests/simulation/object_storage.
 TIERED_KEYS = {"remote.storage.enable", "local.retention.ms", "local.retention.bytes"}
-LOG_KEYS = sorted(TOPIC_KEYS.keys() - TIERED_KEYS - NOT_OF_THE_LOG - KAFKA_TOPIC_KEYS - {"flush.messages", "flush.ms"})
+# The last one has no default for the cluster: tests/simulation/messages/test_finished_jobs.py.
+TESTED_ELSEWHERE = {"flush.messages", "flush.ms", "retention.finished.ms"}
+LOG_KEYS = sorted(TOPIC_KEYS.keys() - TIERED_KEYS - NOT_OF_THE_LOG - KAFKA_TOPIC_KEYS - TESTED_ELSEWHERE)
 
 
 @pytest.mark.parametrize("key", LOG_KEYS)

@@ -23,6 +23,8 @@ from ottla.client.claim_checks.value_store import ValueStore
 from ottla.cluster.groups.records import group_record
 from ottla.cluster.membership import directory_id
 from ottla.cluster.messaging.delays import records as delays
+from ottla.cluster.messaging.finished import retention as finished_retention
+from ottla.cluster.messaging.finished.finish_times import FinishNote
 from ottla.cluster.messaging.reading.cursor import Coverage, Cursor, Position, parse_cursor
 from ottla.cluster.object_storage import keys
 from ottla.cluster.object_storage.backups import catalog
@@ -140,6 +142,16 @@ async def _write_log(level: int) -> Parts:
     files = disk.files()
     await log.close()
     return files
+
+
+async def _write_finish_times(level: int) -> Parts:
+    disk = _disk({})
+    await finished_retention.write(disk, {(TOPIC_ID, 3): [FinishNote(NOW_MS, 5)]}, level)
+    return disk.files()
+
+
+async def _read_finish_times(files: Parts) -> object:
+    return finished_retention.read(_disk(files))
 
 
 async def _write_cut_log(level: int) -> Parts:
@@ -319,6 +331,7 @@ SAMPLES = {
     ),
     "partition log": Sample(_write_log, _read_log, (formats.LOG_CHECKPOINT, formats.PRODUCER_STATE)),
     "partition log with deleted records": Sample(_write_cut_log, _read_cut_log),
+    "finish times": Sample(_write_finish_times, _read_finish_times, (formats.FINISH_TIMES,)),
     "metadata log": Sample(_write_quorum, _read_quorum, (formats.QUORUM_STATE, formats.SNAPSHOT_HEADER)),
     "chain of objects": Sample(_write_chain, _read_chain, (formats.MANIFEST,)),
     "restore point": Sample(_write_restore_point, _read_restore_point, (formats.RESTORE_POINT,)),

@@ -39,7 +39,12 @@ TOPIC = topic_resource("orders")
 
 
 def test_defaults_are_kafkas() -> None:
-    kafkas = TOPIC_KEYS.keys() - {"console.protobuf.message", "flush.policy", "records.check.enable"}
+    kafkas = TOPIC_KEYS.keys() - {
+        "console.protobuf.message",
+        "flush.policy",
+        "records.check.enable",
+        "retention.finished.ms",
+    }
     assert {key: as_text(TOPIC_KEYS[key].default) for key in kafkas} == {key: TOPIC_DEFAULTS[key] for key in kafkas}
 
 

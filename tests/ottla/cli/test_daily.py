@@ -89,6 +89,21 @@ def test_old_records_are_deleted_and_the_topic_stays(ottla: Ottla) -> None:
     assert ottla("topics trim trimmed").code == 2
 
 
+def test_a_trim_of_finished_records_says_what_it_frees_and_keeps(ottla: Ottla) -> None:
+    ottla("topics create finished --partitions 1")
+    ottla("produce finished", stdin="a\nb\nc\n")
+    assert ottla("topics trim finished --finished").out.endswith("offset 0: no group reads the topic\n")
+    ottla("groups reset-offsets finishing --topic finished --to-offset 2 --execute")
+    trimmed = ottla("topics trim finished --finished")
+    assert trimmed.out == "finished-0 now begins at offset 2: group 'finishing' has not finished the next one\n"
+    assert "Readers without a group" in trimmed.err
+    assert "this frees 0 B" in trimmed.err
+    assert "frees 0 B" in ottla("topics alter finished --config retention.bytes=1e6").err
+    assert "Readers without a group" in ottla("topics configs finished --set retention.finished.ms=1000").err
+    assert ottla("topics trim finished --finished --offset 1").code == 2
+    assert ottla("topics trim finished --finished -p 7").code == 1
+
+
 def test_records_that_arrive_during_a_deletion_are_kept() -> None:
     """All seven records are old enough to delete. A new one arrives just after the query by time has found none."""
 

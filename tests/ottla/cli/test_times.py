@@ -3,13 +3,12 @@
 import sys
 import time
 from collections.abc import Iterator
-from types import SimpleNamespace
 
 import pytest
 import typer
 from typer.testing import CliRunner
 
-from ottla.cli import trim
+from ottla.cli import exits
 from ottla.cli.main.program import app
 from ottla.cli.times import time_ms
 from tests.ottla.cli.conftest import Ran
@@ -86,7 +85,7 @@ def test_trim_refuses_the_future() -> None:
 
 @pytest.mark.parametrize(("options", "answer"), [("-o latest", "n\n"), ("-t 2023-11-15", "y\n"), ("-o 5 --yes", "")])
 def test_trim_asks_first_in_a_terminal(options: str, answer: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(trim, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True)))
+    monkeypatch.setattr(exits, "may_ask", lambda *, yes: not yes)
     said = run(f"topics trim t {options}", answer).err
     assert ("Permanently delete" in said) == bool(answer)
     assert ("127.0.0.1:1" in said) == (answer != "n\n"), "only then does it call the cluster"

@@ -1,13 +1,12 @@
 """Offsets of partitions: ListOffsets, OffsetForLeaderEpoch, DeleteRecords."""
 
-import asyncio
 from functools import partial
 
-from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import isolation_of
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.delete_records import DeleteRecordsService, RecordsToDelete
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -127,24 +126,23 @@ class KafkaOffsets:
 
     async def delete_records(self, client: Client, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
         """Answer DeleteRecords (KIP-107)."""
-        topics = []
-        yield_budget = YieldBudget()
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + min(request.timeout_ms / 1000, DELETION_WAIT_MAX_S)
+        requested = await collect_in_pieces(
+            RecordsToDelete(topic.name, partition.partition_index, partition.offset)
+            for topic in request.topics
+            for partition in topic.partitions
+        )
+        timeout_s = min(request.timeout_ms / 1000, DELETION_WAIT_MAX_S)
+        outcomes = iter(await self._deletes.delete_all(client.caller, requested, timeout_s))
+        topics, yield_budget = [], YieldBudget()
         for topic in request.topics:
-            results = []
-            for partition in topic.partitions:
-                await yield_budget.pause()
-                outcome = await self._deletes.delete(
-                    client.caller, topic.name, partition.partition_index, partition.offset, deadline_s - loop.time()
+            results = (
+                DeleteRecordsPartitionResult(
+                    partition_index=partition.partition_index,
+                    low_watermark=outcome.log_start_offset,
+                    error_code=ErrorCode.NONE if outcome.error is None else outcome.error.code,
                 )
-                code = ErrorCode.NONE if outcome.error is None else outcome.error.code
-                results.append(
-                    DeleteRecordsPartitionResult(
-                        partition_index=partition.partition_index,
-                        low_watermark=outcome.log_start_offset,
-                        error_code=code,
-                    )
-                )
-            topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=tuple(results)))
+                for partition, outcome in zip(topic.partitions, outcomes, strict=False)
+            )
+            partitions = await collect_in_pieces(results, yield_budget)
+            topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=partitions))
         return DeleteRecordsResponse(topics=tuple(topics))

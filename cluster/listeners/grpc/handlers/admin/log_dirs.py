@@ -1,11 +1,15 @@
 """AdminService's methods for the data directory of this node."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from itertools import islice
 
+from msgspec.structs import replace
+
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import map_in_pieces
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers.admin.backups import may_see_stores
+from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.replication.partition import Partition
@@ -15,6 +19,7 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.cluster.settings.log_settings import grows_without_limit
 from ottla.cluster.shares.troubles import ShareTroubles
+from ottla.common.clock import Clock
 from ottla.storage.stray_logs import StrayLog
 from ottla.v1 import admin_pb2 as pb
 
@@ -32,7 +37,11 @@ class GrpcLogDirs:
         authorizer: Authorizer,
         reached_share_limits: Callable[[], list[str]],
         share_troubles: ShareTroubles,
+        delays: DelayLeader,
+        clock: Clock,
     ) -> None:
+        self._delays = delays
+        self._clock = clock
         self._node_id = node_id
         self._log_dir = log_dir
         self._storage = storage
@@ -42,12 +51,17 @@ class GrpcLogDirs:
 
     async def DescribeLogDirs(self, request: pb.DescribeLogDirsRequest, call: Call) -> pb.DescribeLogDirsResponse:
         """Describe this node's data directory with its replicas and stray logs."""
-        replicas = self._log_dir.replicas(frozenset(request.topics) or None)
+        topics = frozenset(request.topics)
+        replicas, expired_bytes = list(self._log_dir.replicas(topics or None)), dict[Partition, int]()
+        if request.HasField("retention"):
+            async for partition in in_slices(replicas):
+                expired_bytes[partition] = await self._expired_bytes(partition, request.retention)
         sees_stores = may_see_stores(self._authorizer, call)
 
         def describe(partition: Partition) -> pb.ReplicaLog:
             obstacle = self._storage.obstacle(partition)
-            return _replica_log(partition, obstacle if sees_stores else obstacle.partition(":")[0])
+            obstacle = obstacle if sees_stores else obstacle.partition(":")[0]
+            return _replica_log(partition, obstacle, expired_bytes.get(partition))
 
         return pb.DescribeLogDirsResponse(
             node_id=self._node_id,
@@ -60,7 +74,21 @@ class GrpcLogDirs:
             unreadable_logs=self._log_dir.repairs.unreadable_logs().values(),
             reached_share_limits=self._reached_share_limits(),
             share_warnings=await self._share_troubles.warnings(),
+            delayed=await self._delayed(topics) if any(topics) else None,
         )
+
+    async def _expired_bytes(self, partition: Partition, retention: pb.Retention) -> int:
+        log = partition.log
+        config = replace(log.config, retention_ms=max(retention.ms, -1), retention_bytes=max(retention.bytes, -1))
+        return await log.expired_bytes(config, self._clock.wall_ms(), partition.high_watermark)
+
+    async def _delayed(self, topics: Collection[str]) -> pb.DelayedRecordsList | None:
+        if (counts := await self._delays.count_waiting(topics)) is None:
+            return None
+        partitions = (
+            pb.DelayedRecords(topic=topic, partition=number, records=n) for (topic, number), n in counts.items()
+        )
+        return pb.DelayedRecordsList(partitions=partitions)
 
     async def Scrub(self, request: pb.ScrubRequest, _call: Call) -> pb.ScrubResponse:
         """Start a scrub of this node's logs, or describe it."""
@@ -91,8 +119,9 @@ class GrpcLogDirs:
         return pb.DeleteStrayLogResponse()
 
 
-def _replica_log(partition: Partition, obstacle: str) -> pb.ReplicaLog:
+def _replica_log(partition: Partition, obstacle: str, expired_bytes: int | None) -> pb.ReplicaLog:
     return pb.ReplicaLog(
+        expired_bytes=expired_bytes,
         topic=partition.topic,
         partition=partition.identity.partition,
         size_bytes=partition.log.size_bytes,

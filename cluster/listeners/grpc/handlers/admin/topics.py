@@ -1,12 +1,14 @@
 """AdminService's methods for the cluster's metadata, topics and partitions."""
 
-from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, map_in_pieces
+from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
 from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.delete_records import DeleteRecordsForwarder
+from ottla.cluster.services.delete_records import DeleteRecordsForwarder, Finished, RecordsToDelete
 from ottla.kraft.metadata import replies, requests
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -24,7 +26,9 @@ class GrpcTopics:
         admin: AdminService,
         quorum: QuorumService,
         delete_records: DeleteRecordsForwarder,
+        authorizer: Authorizer,
     ) -> None:
+        self._authorizer = authorizer
         self._listener = listener
         self._node_id = node_id
         self._admin = admin
@@ -114,21 +118,26 @@ class GrpcTopics:
 
     async def DeleteRecords(self, request: pb.DeleteRecordsRequest, call: Call) -> pb.DeleteRecordsResponse:
         """Delete the oldest records of partitions, each at its leader."""
-        response = pb.DeleteRecordsResponse()
-        caller = call.caller
-        yield_budget = YieldBudget()
-        for partition in request.partitions:
-            await yield_budget.pause()
-            outcome = await self._delete_records.delete(
-                caller, partition.topic, partition.partition, partition.before_offset
-            )
-            response.partitions.add(
-                topic=partition.topic,
-                partition=partition.partition,
+        requested = await collect_in_pieces(
+            RecordsToDelete(each.topic, each.partition, each.before_offset) for each in request.partitions
+        )
+        outcomes = await self._delete_records.delete_all(call.caller, requested)
+        results = (
+            pb.RecordsDeleted(
+                topic=each.topic,
+                partition=each.partition,
                 error=None if outcome.error is None else to_proto(outcome.error),
                 log_start_offset=outcome.log_start_offset,
+                freed_bytes=outcome.freed_bytes,
+                kept_because="" if outcome.held is None else self._in_words(call, outcome.held),
             )
-        return response
+            for each, outcome in zip(requested, outcomes, strict=True)
+        )
+        return pb.DeleteRecordsResponse(partitions=await collect_in_pieces(results))
+
+    def _in_words(self, call: Call, held: Finished) -> str:
+        is_visible = held.group and self._authorizer.allows(call.caller, "DescribeGroups", GROUP, held.group)
+        return held.hold.value.format(group=f"group {held.group!r}" if is_visible else "a group")
 
     async def ElectLeaders(self, request: pb.ElectLeadersRequest, call: Call) -> pb.ElectLeadersResponse:
         """Elect leaders for partitions, each with its own result."""
