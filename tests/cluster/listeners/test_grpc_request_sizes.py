@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
+from uuid import UUID
 
 import grpc
 import grpc.aio
@@ -31,6 +32,7 @@ TEXT_BYTES = {
     **dict.fromkeys(("topic", "topics", "names", "PrioritiesEntry.key"), MAX_NAME_LENGTH),
     **dict.fromkeys(("ack", "ack_through", "ack_id", "extend"), ACK_ID_BYTES),
     **dict.fromkeys(("states", "types"), STATE_BYTES),
+    "topic_id": len(str(UUID(int=0))),
 }
 """The strings that cannot have the general maximum."""
 NUMBER_BYTES, TAG_BYTES, LENGTH_BYTES = 10, 2, 4
