@@ -44,7 +44,8 @@ from ottla.kraft.store import FOLDER as METADATA_FOLDER
 from ottla.kraft.store import RaftStore
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.transactions import AbortedTransaction, Marker, ProducerIdAndEpoch
-from ottla.retries.core import dead_letter_records, finished_offsets, retry_log_records
+from ottla.retries.core import dead_letter_records, finished_offsets, resets, retry_log_records
+from ottla.retries.core.open_numbers import OpenNumbers
 from ottla.simulator.disk import SimDisk
 from ottla.simulator.loop import simulate
 from ottla.storage.disk_reads import BLOCKING
@@ -270,6 +271,21 @@ def _cursor(*more: Any) -> Sample:
     return _text(lambda: Cursor(TOPIC_ID, True, {3: Position(5, 2)}, *more).to_text(), parse_cursor, formats.CURSOR)
 
 
+def _checkpoint() -> str:
+    known = OpenNumbers(0, 0)
+    known.numbers.set(range(1000), is_member=True)
+    known.read_to, known.edits = 1001, {3: 1000}
+    return known.checkpoint(range(5, 999))
+
+
+def _read_checkpoint(text: str) -> Any:
+    known = OpenNumbers(0, 1001)
+    headers = dead_letter_records.decision_headers(dead_letter_records.DeadLetterVerdict.DISCARDED, [5])
+    headers.append(("ottla-dead-letters-open", text.encode()))
+    known.read(1001, dead_letter_records.read(1001, NOW_MS, None, None, headers))
+    return known.is_whole and (list(known.numbers), known.edits)
+
+
 def _dead_letter(headers: Callable[[], Any]) -> Sample:
     def decode(parts: Parts) -> object:
         return dead_letter_records.read(1, NOW_MS, b"key", b"value", list(parts.items()))
@@ -355,6 +371,11 @@ SAMPLES = {
     "finished offsets": _text(
         lambda: finished_offsets.encode(5, [finished_offsets.OffsetRange(7, 300)]), partial(finished_offsets.decode, 5)
     ),
+    "skip of a queue": _text(
+        lambda: resets.skip_to((5, finished_offsets.encode(5, [finished_offsets.OffsetRange(7, 300)])), 6)[1],
+        partial(resets.continued, 6),
+    ),
+    "open dead letters": _text(_checkpoint, _read_checkpoint),
     "retry": _fixed(_retry_headers, _read_retry, formats.RETRY_LOG_RECORD),
     "dead letter": _dead_letter(lambda: dead_letter_records.dead_letter_headers([("own", b"1")], _ORIGIN, _REASON)),
     "decision about a dead letter": _dead_letter(
