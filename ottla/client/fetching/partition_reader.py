@@ -510,7 +510,7 @@ class PartitionReader:
             queries: dict[tuple[str, int], OffsetSpec | int] = {
                 topic_partition: position.spec
                 for topic_partition, position in unknown.items()
-                if position.next_offset < 0 and position.spec is not None
+                if position.next_offset < 0 and position.spec is not None and self._has_leader(topic_partition)
             }
             offsets = await find_offsets(self._view, queries, self.isolation_level) if queries else {}
         except (BrokerError, grpc.aio.AioRpcError) as error:
@@ -526,6 +526,14 @@ class PartitionReader:
                 if position.refused_offset >= 0:
                     _warn_of_reset(TopicPartition(*key), position.refused_offset, offset.offset)
             position.refused_offset = -1
+
+    def _has_leader(self, topic_partition: TopicPartition) -> bool:
+        """A lookup fails as a whole, so it must leave out the partitions that cannot answer."""
+        if self._view.leader(*topic_partition).node_id >= 0:
+            return True
+        topic, partition = topic_partition
+        self.last_error = NoBrokerError(f"{topic}-{partition} has no leader at the moment")
+        return False
 
     async def _look_up_committed(self, unknown: Mapping[TopicPartition, ReadPosition]) -> None:
         if not unknown or self._committed is None:
