@@ -6,13 +6,13 @@ import re
 import signal
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, NamedTuple
 
 import typer
 
 from ottla.cli.terminal import echo
-from ottla.client.consumer import FOREVER_S, Consumer
+from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError, UnreadableRecordsError
 from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets, log_ends, offsets_of
 from ottla.client.offsets import IsolationLevel, OffsetSpec
@@ -22,6 +22,7 @@ from ottla.client.security.client_config import has_claim_check_url
 from ottla.common.wording import counted
 
 POLL_RECORDS = 500
+PARTITIONS_CHECK_S = 5.0
 
 # "earliest", "latest", an offset, -N for the last N, ("timestamp", milliseconds)
 Start = Any
@@ -109,9 +110,13 @@ class Reading(NamedTuple):
             async with consumer:
                 await self._begin(consumer)
                 ends = await EndOffsets.of(consumer, _say) if self.exits_at_end else None
-                left = self.max_messages or math.inf
+                left, now_s = self.max_messages or math.inf, asyncio.get_running_loop().time
+                check_s = now_s() + PARTITIONS_CHECK_S
                 while left and not (ends is not None and await ends.are_reached()):
-                    timeout_s = FOREVER_S if ends is None else END_POLL_S
+                    if now_s() >= check_s and not (self.group or self.partitions or self.exits_at_end):
+                        await _add_new_partitions(consumer, self.topic)
+                        check_s = now_s() + PARTITIONS_CHECK_S
+                    timeout_s = PARTITIONS_CHECK_S if ends is None else END_POLL_S
                     polled = await poll_readable(consumer, timeout_s, int(min(left, POLL_RECORDS)), skipped.append)
                     show(records := list(filter(self.matches, polled)))
                     left -= len(records)
@@ -132,6 +137,12 @@ class Reading(NamedTuple):
 
 def _say(message: str) -> None:
     echo(f"ottla: {message}", err=True)
+
+
+async def _add_new_partitions(consumer: Consumer, topic: str) -> None:
+    # The next check tries again. If the error lasts, it stops the reading, too, which reports it.
+    with suppress(ClientError):
+        consumer.assign(await consumer.partitions_of(topic), start="earliest")
 
 
 def _read_from(consumer: Consumer, offsets: Mapping[TopicPartition, int]) -> None:
