@@ -250,18 +250,23 @@ class TopicCopy:
             sender.send(sender.count + 1, key, value, place, headers, timestamp_ms)
         await sender.wait_for_room()
 
-    async def _fetch(self, partition: int, offset: int, max_bytes: int) -> tuple[bytes, int]:
+    async def _fetch(self, source: _Snapshot, partition: int, offset: int, max_bytes: int) -> tuple[bytes, int]:
         """Return batches, and the offset after them."""
-        source = TopicPartition(self._source, partition)
-        fetched = await self._through_outages(
-            lambda: fetch_batches(self._view, source, offset, max_bytes, "read_committed")
-        )
-        return fetched.batches, fetched.next_offset
+
+        async def ask() -> tuple[bytes, int]:
+            # A new topic may lack the partition, which would look like an outage.
+            if self._view.topic_id(self._source) not in ("", source.topic.topic_id):
+                raise ClientError(f"{self._source} was deleted and created again during the copy")
+            where = TopicPartition(self._source, partition)
+            fetched = await fetch_batches(self._view, where, offset, max_bytes, "read_committed")
+            return fetched.batches, fetched.next_offset
+
+        return await self._through_outages(ask)
 
     async def _codec(self, source: _Snapshot) -> CompressionName:
         """Return the codec of the first batches. Without it, the copy would be larger, and a record might not fit."""
         partition, offsets = max(enumerate(source.offsets), key=lambda each: len(each[1]))
-        batches, _ = await self._fetch(partition, offsets.start, PAGE_BYTES_MAX)
+        batches, _ = await self._fetch(source, partition, offsets.start, PAGE_BYTES_MAX)
         return CODECS.get(max((header.compression for _, header in iter_headers(batches)), default=0), "none")
 
     async def _merged(self, source: _Snapshot) -> AsyncGenerator[list[tuple[int, Record]]]:
@@ -271,7 +276,7 @@ class TopicCopy:
 
         async def next_page(partition: int) -> Record | None:
             while offsets := left[partition]:
-                batches, next_offset = await self._fetch(partition, offsets.start, page_bytes)
+                batches, next_offset = await self._fetch(source, partition, offsets.start, page_bytes)
                 if next_offset <= offsets.start:
                     raise ClientError(f"{self._source}-{partition} has no records from offset {offsets.start} on")
                 left[partition] = range(next_offset, offsets.stop)
