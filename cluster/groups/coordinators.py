@@ -204,6 +204,10 @@ class Coordinators:
         self._update_topics()
         return self._runtime.shard(group_id)
 
+    def require_coordinator_of(self, group_id: str) -> None:
+        """Raise NotCoordinatorError unless this broker may serve a group now."""
+        self.shard(group_id)
+
     def shard_for_member(self, group_id: str) -> CoordinatorShard[Coordinator]:
         """Return the shard for a request that may add a member. Raises NotCoordinatorError, and
         CoordinatorLoadInProgressError, after which all clients try again.

@@ -464,7 +464,7 @@ class Broker:
             self.follower.on_roles.add(service.roles_changed)
             self.lease.on_end.add(service.lease_ended)
         self.follower.on_roles.add(self.object_storage.roles_changed)
-        self.follower.on_roles.add(self.messaging.pulls.roles_changed)
+        self.follower.on_roles.add(self.messaging.pull_service.roles_changed)
         self.clock.on_compared.add(self.housekeeping.correct_times)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)

@@ -13,6 +13,8 @@ from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoor
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
 from ottla.cluster.messaging.consumers.hosted_queues import HostedQueues
 from ottla.cluster.messaging.consumers.member_notifier import MemberNotifier
+from ottla.cluster.messaging.consumers.pull_client import PullClient
+from ottla.cluster.messaging.consumers.pull_messages import PULL
 from ottla.cluster.messaging.consumers.pull_service import PullService
 from ottla.cluster.messaging.consumers.retry_log_deleter import RetryLogDeleter
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
@@ -68,10 +70,10 @@ class MessagingServices:
         )
         self.deliveries = ConsumerRegistry(dependencies, read_shares(broker.config).consumer_records_bytes)
         self.reads = ReadService(dependencies, self.deliveries)
-        self.pulls = PullService(
-            self.deliveries, broker.coordinators, broker.groups, broker.group_location, admin, rpc, authorizer
-        )
-        self.queues = HostedQueues(dependencies, self.deliveries, self.pulls)
+        self.pull_service = PullService(self.deliveries, broker.coordinators, broker.groups, admin, authorizer)
+        coordinators = rpc.register(PULL, self.pull_service, broker.group_location)
+        self.pulls = PullClient(self.deliveries, broker.group_location, coordinators)
+        self.queues = HostedQueues(dependencies, self.deliveries, self.pull_service)
         self.retry_log_deleter = RetryLogDeleter(dependencies, broker.coordinators, admin)
         self.member_notifier = MemberNotifier(broker.coordinators, self.deliveries, rpc)
         broker.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)

@@ -74,7 +74,9 @@ class FinalChecks:
     async def _check_idle_during_fault(self, kinds: tuple[str, ...], fault_number: int) -> None:
         # Some time after its last pull, a group writes its state to its retry log, and the backup records that.
         brokers = self._target.cluster.brokers
-        await wait_while(lambda: any(broker.messaging.pulls.has_groups for broker in brokers()), IDLE_S, self._recorder)
+        await wait_while(
+            lambda: any(broker.messaging.pull_service.has_groups for broker in brokers()), IDLE_S, self._recorder
+        )
         rule = FaultRule(kinds, ("leader", "follower", "controller"), IDLE_FAULT_S, at=1, once=True)
         scenario = replace(self._scenario, faults=(rule,), overlap=False, seconds=IDLE_FAULT_S)
         topic, plan = f"{self._observer.topic}-idle", plan_faults(scenario, scenario.seed or 0)

@@ -70,11 +70,11 @@ async def test_deadlines_that_a_batch_has_missed_do_not_use_up_the_nacks_of_its_
 async def test_missed_deadlines_still_count_when_the_group_is_read_anew(pause: str) -> None:
     async with job_queue("crash", "other") as queue:
         assert len(await queue.pull(max_deliveries=2)) == 2
-        (coordinator,) = (each for each in queue.cluster.brokers() if GROUP in each.messaging.pulls._groups)
-        await until(lambda: not coordinator.messaging.pulls._groups[GROUP].leases, SETTLE_S, "the deadline")
+        (coordinator,) = (each for each in queue.cluster.brokers() if GROUP in each.messaging.pull_service._groups)
+        await until(lambda: not coordinator.messaging.pull_service._groups[GROUP].leases, SETTLE_S, "the deadline")
         if pause == "move":
             await queue.cluster.node(coordinator.node_id).leave()
-        await until(lambda: not coordinator.messaging.pulls._groups, 2 * IDLE_S, "the release of the partition")
+        await until(lambda: not coordinator.messaging.pull_service._groups, 2 * IDLE_S, "the release of the partition")
         assert deliveries(await queue.pull(max_deliveries=2, ack_deadline_ms=5000)) == {"crash": 2}
         other = await queue.pull(max_deliveries=2)
         assert deliveries(other) == {"other": 2}
@@ -89,7 +89,9 @@ async def test_start_applies_only_to_partitions_without_a_commit() -> None:
         for start in (LATEST, EARLIEST):
             await queue.publish("new")
             brokers = queue.cluster.brokers()
-            await until(lambda all_=brokers: not any(each.messaging.pulls._groups for each in all_), SETTLE_S, "idle")
+            await until(
+                lambda all_=brokers: not any(each.messaging.pull_service._groups for each in all_), SETTLE_S, "idle"
+            )
             assert await queue.work(start=start) == ["new"]
 
 

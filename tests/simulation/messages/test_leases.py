@@ -45,7 +45,7 @@ async def change_coordinator(queue: Queue, change: str) -> None:
 
 async def until_idle(queue: Queue) -> None:
     brokers = queue.cluster.brokers()
-    await until(lambda: not any(each.messaging.pulls._groups for each in brokers), 3 * IDLE_S, "an idle group")
+    await until(lambda: not any(each.messaging.pull_service._groups for each in brokers), 3 * IDLE_S, "an idle group")
 
 
 async def fail_until_stored(queue: Queue) -> None:

@@ -12,6 +12,7 @@ from ottla.cluster.messaging.consumers import pulled_group
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, NegativeAck
+from ottla.cluster.messaging.consumers.pull_messages import Receive
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
 from tests.support.callers import ANYBODY
 
@@ -48,6 +49,10 @@ def mock_consumer() -> Mock:
     return consumer
 
 
+def receive(pull_id: str, deadline_s: float) -> Receive:
+    return Receive(ANYBODY, "g", pull_id, (), max_records=1, max_bytes=1, wait_ms=0, deadline_ms=int(1000 * deadline_s))
+
+
 def test_an_idle_group_leaves_once_without_blocking(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pulled_group, "IDLE_S", 0.0)
 
@@ -67,9 +72,9 @@ async def test_an_acknowledgement_can_be_repeated_after_its_call_was_cancelled()
     group = PulledGroup(consumer, Mock())
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(1):
-            await group.acknowledge(["id"])
+            await group.jobs.acknowledge(["id"])
     running = asyncio.get_running_loop().create_task(group.run_until_idle())
-    assert await group.acknowledge(["id"]) == []
+    assert await group.jobs.acknowledge(["id"]) == []
     running.cancel()
 
 
@@ -81,9 +86,9 @@ async def test_settled_leases_are_forgotten_before_their_deadline() -> None:
     consumer.commits.take_outcomes.return_value = [], []
     consumer.take_records.side_effect = ([Mock(ack_id=f"{number}", size=1)] for number in range(100))
     group = PulledGroup(consumer, Mock())
-    await group.pull(ANYBODY, "unsettled", 1, 1, 1.0, 10.0)
+    await group.pull(receive("unsettled", 10.0), 1.0)
     for number in range(1, 100):
-        await group.pull(ANYBODY, f"{number}", 1, 1, 1.0, 43_200.0)
+        await group.pull(receive(f"{number}", 43_200.0), 1.0)
         group.return_unprocessed(f"{number}")
     assert len(group.leases._deadlines) <= 4
     running = asyncio.get_running_loop().create_task(group.run_until_idle())
@@ -101,7 +106,7 @@ async def test_a_disconnect_ends_the_wait_of_a_repeated_pull() -> None:
     began_s = loop.time()
     async with asyncio.TaskGroup() as tasks:
         for _ in range(2):
-            tasks.create_task(group.pull(ANYBODY, "repeated", 1, 1, 60.0, 10.0))
+            tasks.create_task(group.pull(receive("repeated", 10.0), 60.0))
             await asyncio.sleep(1)
         group.return_unprocessed("repeated")
     assert loop.time() - began_s == pytest.approx(2)
@@ -123,12 +128,12 @@ async def test_a_busy_group_does_not_keep_the_ids_of_ended_leases(ending: str) -
     for number in range(20):
         ack_ids.add(ack_id := AckId(number))
         consumer.take_records.return_value = [SimpleNamespace(ack_id=ack_id, size=1)]
-        await group.pull(ANYBODY, f"pull {number}", 1, 1, 1.0, 10.0)
+        await group.pull(receive(f"pull {number}", 10.0), 1.0)
         match ending:
             case "ack":
-                await group.acknowledge([ack_id])
+                await group.jobs.acknowledge([ack_id])
             case "nack":
-                group.nack(NegativeAck(ack_id, 0, reject=False))
+                group.jobs.nack(NegativeAck(ack_id, 0, reject=False))
             case "return":
                 group.return_unprocessed("", [ack_id])
             case "deadline":

@@ -178,7 +178,7 @@ async def test_a_forged_heartbeat_does_not_make_pull_read_a_hidden_topic() -> No
         )
         assert (await node.call_grpc("ConsumerGroupHeartbeat", forged)).member_epoch > member.member_epoch
         # The member learns of its new partition with its next heartbeat.
-        node.broker.messaging.pulls._groups["billing"]._consumer.wake()
+        node.broker.messaging.pull_service._groups["billing"]._consumer.wake()
         assert "secret" not in str(await node.call_grpc("Pull", pull))
         assert [each for each in node.broker.image.topics_by_name if "secret" in each] == ["secret"]
 

@@ -10,7 +10,8 @@ from ottla.cluster.listeners.grpc.handlers.messaging.received import count_deliv
 from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_group, check_topics, checked_nack
 from ottla.cluster.messaging.consumers.consumer_options import checked_priorities
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
-from ottla.cluster.messaging.consumers.pull_service import Acknowledge, PullService, Receive, ReturnRecords
+from ottla.cluster.messaging.consumers.pull_client import PullClient
+from ottla.cluster.messaging.consumers.pull_messages import Acknowledge, Receive, ReturnRecords
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
@@ -32,11 +33,11 @@ DEADLINE_FRACTION = 0.9
 
 
 class GrpcPull:
-    """Validates the requests of clients and passes them to the service."""
+    """Validates the requests of clients and passes them on to the group's coordinator."""
 
     def __init__(
         self,
-        pulls: PullService,
+        pulls: PullClient,
         metadata_view: MetadataView,
         authorizer: Authorizer,
         traffic: TrafficCounters,
