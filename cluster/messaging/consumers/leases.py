@@ -131,7 +131,7 @@ class Leases:
         return self._deadlines[0][0] if self._deadlines else None
 
     def end_expired(self) -> Iterator[Lease]:
-        """End the leases whose deadline has come, and yield them."""
+        """End the leases whose deadline has come, and yield them. Leases may change in between."""
         now_s = self._now_s()
         while self._deadlines and self._deadlines[0][0] <= now_s:
             deadline_s, ack_id = heappop(self._deadlines)

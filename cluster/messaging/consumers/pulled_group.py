@@ -172,8 +172,8 @@ class PulledGroup:
             self.jobs.confirm_acks()
             if consumer.state.is_leaving:
                 self.jobs.return_set_aside()
+            await self.jobs.expire_leases()
             now_s = loop.time()
-            self.jobs.expire_leases()
             idle_at_s = self._used_s + IDLE_S
             is_idle = not self._waiting and not self.leases and now_s >= idle_at_s
             if is_idle and not consumer.state.is_leaving:

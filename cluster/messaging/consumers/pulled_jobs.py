@@ -33,6 +33,7 @@ jobs that are not finished, given up or moving are queued at the next one.
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.leases import Lease
@@ -44,6 +45,8 @@ TOO_LARGE_MAX = 8
 """Records that may wait for a client with a sufficient size limit. Others are redelivered later."""
 TOO_LARGE_AGAIN_MS = 60_000
 MAX_TOO_LARGE_PER_STEP = 100
+MAX_EXPIRED_PER_STEP = 500
+"""A group may have 100,000 leases with the same deadline."""
 
 
 class PulledJobs:
@@ -141,9 +144,9 @@ class PulledJobs:
         if (lease := self.leases.end(nack.ack_id)) is not None:
             self._consumer.nack(nack, lease.max_deliveries)
 
-    def expire_leases(self) -> None:
+    async def expire_leases(self) -> None:
         """Redeliver records whose lease has expired, or give them up."""
-        for lease in self.leases.end_expired():
+        async for lease in in_slices(self.leases.end_expired(), MAX_EXPIRED_PER_STEP):
             if lease.max_deliveries:
                 self._records.miss_deadline(lease.ack_id, lease.max_deliveries, alone=lease.alone)
             else:

@@ -5,7 +5,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import islice
+from itertools import batched, islice
 
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import NotCaughtUpError
@@ -183,21 +183,21 @@ class PartitionDelivery:
         Raises OttlaError.
         """
         now_ms = self._context.clock.wall_ms()
-        if not 0 < self.waiting[0].known_until_ms < now_ms:
-            return
-        in_doubt = {
-            DelayKey.parse(delivery.name).request: delivery
-            for delivery in islice(self.waiting, SEARCH_IDS_MAX)
-            if 0 < delivery.known_until_ms < now_ms
-        }
-        since_ms = min(delivery.due_ms for delivery in in_doubt.values()) - SKEW_MAX_MS
-        appended = await self._context.earlier.find(self._target, since_ms, in_doubt)
-        for delivery in in_doubt.values():
-            delivery.known_until_ms = now_ms + KNOWN_MS
-        delivered = [in_doubt[request] for request in appended]
-        for delivery in delivered:
-            self.waiting.remove(delivery)
-        self._mark_delivered(delivered)
+
+        def is_in_doubt(delivery: PendingDelivery) -> bool:
+            return 0 < delivery.known_until_ms < now_ms
+
+        # A search removes what it finds, so later records move up into the next send.
+        while any(map(is_in_doubt, islice(self.waiting, SEND_BATCHES_MAX))):
+            in_doubt = {
+                DelayKey.parse(delivery.name).request: delivery
+                for delivery in filter(is_in_doubt, islice(self.waiting, SEARCH_IDS_MAX))
+            }
+            since_ms = min(delivery.due_ms for delivery in in_doubt.values()) - SKEW_MAX_MS
+            appended = await self._context.earlier.find(self._target, since_ms, in_doubt)
+            for delivery in in_doubt.values():
+                delivery.known_until_ms = now_ms + KNOWN_MS
+            self._done([in_doubt[request] for request in appended], among=SEARCH_IDS_MAX)
 
     async def _read(self) -> list[tuple[PendingDelivery, DelayValue]]:
         """Read the first records, as many as one send may contain. Raises the log's errors."""
@@ -228,21 +228,17 @@ class PartitionDelivery:
                 return None
         return metadata_view.image.topic(value.topic_id)
 
-    def _done(self, sent: Sequence[PendingDelivery]) -> None:
+    def _done(self, sent: Sequence[PendingDelivery], among: int = SEND_BATCHES_MAX) -> None:
         """Remove deliveries and mark them as finished in the log, without waiting for the commit."""
-        self._remove(sent)
-        self._mark_delivered(sent)
+        self._remove(sent, among)
+        for portion in batched(sent, SEND_BATCHES_MAX, strict=False):
+            self._shard.submit_event(FinishDelay(str(self._target), [delivery.name for delivery in portion]))
 
-    def _remove(self, deliveries: Sequence[PendingDelivery]) -> None:
-        """Remove deliveries, which are among the first ones."""
+    def _remove(self, deliveries: Sequence[PendingDelivery], among: int = SEND_BATCHES_MAX) -> None:
+        """Remove deliveries, which are `among` so many first ones."""
         names = {delivery.name for delivery in deliveries}
-        first = [self.waiting.popleft() for _ in range(min(len(self.waiting), SEND_BATCHES_MAX))]
+        first = [self.waiting.popleft() for _ in range(min(len(self.waiting), among))]
         self.waiting.extendleft(delivery for delivery in reversed(first) if delivery.name not in names)
-
-    def _mark_delivered(self, delivered: Sequence[PendingDelivery]) -> None:
-        if delivered:
-            names = [delivery.name for delivery in delivered]
-            self._shard.submit_event(FinishDelay(str(self._target), names))
 
     def _drop(self, first: PendingDelivery, reason: str) -> None:
         self._log_warning("delayed records dropped", reason)

@@ -19,7 +19,7 @@ from ottla.cluster.messaging.consumers import pulled_group
 from ottla.cluster.messaging.consumers.group_topics import CONFIGS
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.retry_log_contents import KeepReason
-from ottla.cluster.messaging.consumers.retry_log_deleter import CLOSE_S, SEARCH_S
+from ottla.cluster.messaging.consumers.retry_log_deleter import CLOSE_S, SEARCH_S, _KnownLog
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
@@ -269,6 +269,27 @@ async def test_a_log_whose_group_has_long_been_gone_is_deleted() -> None:
         await lab.admin.create_topic(left := topic_names.retry_log("gone", TOPIC), partitions=PARTITIONS)
         await lab.append(left, NewRecord(None, None, RetryLogRecord(RetryRecordType.CLAIM, how="a/1").headers()))
         await lab.until_deleted(left)
+
+
+async def test_the_logs_of_more_groups_than_are_checked_at_once_are_all_deleted() -> None:
+    async with running() as lab:
+        logs = [topic_names.retry_log(f"gone-{number}", TOPIC) for number in range(20)]
+        for left in logs:
+            await lab.admin.create_topic(left)
+            await lab.append(left, NewRecord(None, None, RetryLogRecord(RetryRecordType.CLAIM, how="a/1").headers()))
+        await asyncio.sleep(2 * SEARCH_S)
+        assert not any(map(lab.exists, logs))
+
+
+async def test_a_log_that_stays_is_checked_at_least_once_an_hour() -> None:
+    known = _KnownLog(GROUP)
+    for _ in range(100):
+        known.postpone(KeepReason.RECORDS_WAIT)
+        await asyncio.sleep(3600)
+        assert known.is_due
+    known.postpone(KeepReason.RECORDS_WAIT)
+    await asyncio.sleep(1000)
+    assert not known.is_due
 
 
 async def test_no_log_is_deleted_during_a_restore(monkeypatch: pytest.MonkeyPatch) -> None:

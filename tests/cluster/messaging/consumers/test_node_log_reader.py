@@ -66,6 +66,7 @@ class Replica:
         self.on_commit: Callbacks[()] = Callbacks()
         self.last_stable_offset = 0
         self.reads = 0
+        self.log = SimpleNamespace(state=SimpleNamespace(superseding_end=SimpleNamespace(end_offset=0)))
 
     def append(self, *, told: bool) -> None:
         """Append a record. told: whether the commit callbacks run."""

@@ -13,7 +13,7 @@ from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, NegativeAck
 from ottla.cluster.messaging.consumers.pull_messages import Receive
-from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
+from ottla.cluster.messaging.consumers.pulled_group import PulledGroup, TooManyPullsError
 from tests.support.callers import ANYBODY
 
 
@@ -141,3 +141,41 @@ async def test_a_busy_group_does_not_keep_the_ids_of_ended_leases(ending: str) -
     running.cancel()
     consumer.reset_mock()
     assert len(ack_ids) <= 2, "only the heap of deadlines may have stale entries"
+
+
+@pytest.mark.level("ci")
+@pytest.mark.virtual_time
+async def test_ten_thousand_pulls_of_a_group_may_wait() -> None:
+    consumer = mock_consumer()
+    consumer.take_records.return_value = []
+    consumer.partitions.refusal.return_value = None
+    group = PulledGroup(consumer, Mock())
+    async with asyncio.TaskGroup() as tasks:
+        for number in range(10_000):
+            tasks.create_task(group.pull(receive(f"{number}", 10.0), 20.0 + number / 1000))
+        await asyncio.sleep(1)
+        with pytest.raises(TooManyPullsError, match="10000 pulls of this group are already waiting"):
+            await group.pull(receive("one more", 10.0), 20.0)
+    assert await group.pull(receive("later", 10.0), 1.0) == []
+
+
+@pytest.mark.virtual_time
+async def test_the_leases_of_the_largest_pull_expire_in_several_iterations_of_the_loop() -> None:
+    consumer, loop, expired = mock_consumer(), asyncio.get_running_loop(), []
+    consumer.commits.take_outcomes.return_value = [], []
+    consumer.take_records.return_value = [SimpleNamespace(ack_id=f"{number}", size=1) for number in range(10_000)]
+    by_next_iteration = []
+
+    def nack(ack_id: str, *_: object, **_options: object) -> None:
+        if not expired:
+            loop.call_soon(lambda: by_next_iteration.append(len(expired)))
+        expired.append(ack_id)
+        consumer.changed.set()
+
+    consumer.records.nack = nack
+    group = PulledGroup(consumer, Mock())
+    await group.pull(receive("large", 10.0), 1.0)
+    running = loop.create_task(group.run_until_idle())
+    await asyncio.sleep(10.1)
+    running.cancel()
+    assert (by_next_iteration, len(expired)) == ([500], 10_000)
