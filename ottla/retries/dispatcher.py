@@ -24,11 +24,12 @@ Events never await, so each of them must wake the writer if the engine has new a
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from ottla.common.callbacks import Callbacks
 from ottla.common.commands import command_line
 from ottla.records.placeholders import placeholder_reason
 from ottla.records.record import Record
@@ -50,6 +51,7 @@ from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, Ret
 from ottla.retries.core.retry_log_state import RetryingRecord, RetryLogState
 from ottla.retries.core.retry_topics import due_ms
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
+from ottla.retries.deleted_records import DeletedRecords
 from ottla.retries.ports import DueClock, FencedError, Logs, OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.retries.record_lookup import CacheBudget, RecordLookup
@@ -82,6 +84,8 @@ class DispatchSettings(NamedTuple):
     dead_letter_expired: bool = False
     cache_budget: CacheBudget | None = None
     """Limits the retry log's cache together with those of other partitions."""
+    find_start: Callable[[str, int, int], Awaitable[int]] | None = None
+    """A cheaper way than `Logs.start`. It gets the topic and the partition, and is otherwise a `FindStart`."""
 
 
 class PartitionState(NamedTuple):
@@ -130,6 +134,9 @@ class Dispatcher:
         self._longest_reason = 0
         self._changed = Wakeups(clock)
         self._writer: ActionWriter
+        self._deleted: DeletedRecords
+        self.on_deleted: Callbacks[int] = Callbacks()
+        """Gets the number of unfinished records that are not handed out, because the source has deleted them."""
         self._calls: PartitionCalls | None = None  # Set by `claim` in an app; None on a node.
 
     async def claim(self, position: tuple[int, str], member: str, topic_id: str, retry_log_id: str) -> None:
@@ -165,6 +172,7 @@ class Dispatcher:
             self._changed,
             self._clock,
         )
+        self._deleted = self._deleted_records(partition)
         if self._engine.waiting:
             log.info("%s: %d records wait in the retry log", self.source, self._engine.waiting)
 
@@ -188,6 +196,18 @@ class Dispatcher:
             raise FencedError(f"{self.source} may belong to another member: the group has not accepted a commit")
         return position
 
+    def _deleted_records(self, partition: ClaimedPartition) -> DeletedRecords:
+        # The functions do not refer to the dispatcher: a reference cycle would keep its memory.
+        logs, writer, changed, on_deleted = self._logs, self._writer, self._changed, self.on_deleted
+
+        def on_dropped(count: int) -> None:
+            on_deleted.run(count)
+            writer.wake()
+            changed.set()
+
+        find_start = self._settings.find_start or (lambda topic, number, _offset: logs.start(topic, number))
+        return DeletedRecords(partition, partial(find_start, *self.source[1:]), self.limited_log, on_dropped)
+
     async def _give_up_orphans(self, orphans: Iterable[RetryingRecord]) -> None:
         for orphan in orphans:
             record = await read_copy(orphan.place, self._retry_log, self._dead_letters)
@@ -206,7 +226,7 @@ class Dispatcher:
 
     def feed(self, records: Sequence[Record]) -> None:
         """Add the next records of the source."""
-        engine = self._engine
+        engine, records = self._engine, self._deleted.existing(records)
         delayed, by_key = self._settings.delayed, self._settings.by_key
         needs_all = engine.on_fetch(
             [
@@ -224,7 +244,11 @@ class Dispatcher:
     def begin_call(self) -> HandlerCall | None:
         """Return the next call of a handler; None if every record has to wait: see `run`."""
         run = self._engine.begin_call(self._clock.now_ms())
-        while run is not None and run.attempt > 1 and self.end_if_done(run.offset):
+        while (
+            run is not None
+            and (run.attempt > 1 or run.offset < self._deleted.start)
+            and self.end_if_obsolete(run.offset)
+        ):
             run = self._engine.begin_call(self._clock.now_ms())
         if self._engine.has_actions:
             self._writer.wake()
@@ -305,6 +329,15 @@ class Dispatcher:
         if is_done := self._engine.is_done(offset):
             self._skip(offset)
         return is_done
+
+    def end_if_obsolete(self, offset: int) -> bool:
+        """End a call that has not reached its handler, if its record is done or deleted. Returns whether it has."""
+        if self.end_if_done(offset):
+            return True
+        if is_deleted := offset < self._deleted.start and not self._engine.has_copy(offset):
+            self._skip(offset)
+            self._deleted.note_dropped(1)
+        return is_deleted
 
     def _skip(self, offset: int) -> None:
         self._engine.on_skip(offset)
@@ -505,10 +538,12 @@ class Dispatcher:
         claimed again.
         """
         self._changed.start(partial(self._wake, wake), failed)
+        self._deleted.start_checks(failed)
         try:
             await self._writer.run(failed)
         finally:
             self._changed.stop()
+            self._deleted.stop_checks()
             self.limited_log.report_omitted(is_last=True)
             if self._calls is not None:
                 self._calls.leave()

@@ -16,6 +16,7 @@ from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
+from ottla.cluster.messaging.log_access.batch_read import find_start
 from ottla.cluster.messaging.log_access.lost_records import LostRecords
 from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
@@ -51,7 +52,9 @@ class AssignedPartitions:
         self._commits = commits
         self._records = records
         self._consumer_changed = consumer_changed
-        self._settings = options.dispatch_settings()._replace(cache_budget=records.memory)
+        self._settings = options.dispatch_settings()._replace(
+            cache_budget=records.memory, find_start=partial(find_start, node)
+        )
         self._clock = NodeDueClock(node.clock)
         self._workers: dict[MemberPartition, PartitionWorker] = {}
         self._worker_tasks: dict[MemberPartition, asyncio.Task[None]] = {}

@@ -287,11 +287,11 @@ class InFlightRecords:
         self._limit.refund(delivery.size)
         return True
 
-    def end_if_done(self, delivery: DeliveredRecord) -> bool:
-        """End a delivery that was not sent yet, if a late ack has finished its record. Returns whether it has."""
-        if is_done := self.dispatcher.end_if_done(delivery.record.offset):
+    def end_if_obsolete(self, delivery: DeliveredRecord) -> bool:
+        """End an unsent delivery if its record is deleted, or finished by a late ack. Returns whether it has."""
+        if is_obsolete := self.dispatcher.end_if_obsolete(delivery.record.offset):
             self._end_delivery(delivery)
-        return is_done
+        return is_obsolete
 
     def ack_ids_before(self, offset: int) -> list[str]:
         """Return the ids of the records in flight before an offset."""

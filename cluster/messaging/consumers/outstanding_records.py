@@ -118,6 +118,8 @@ class OutstandingRecords:
         per_turn = 1 if self._priorities else max(1, share)
         while len(records) < max_records and not self._must_wait_for_last():
             held, self._held = self._held_record(), None
+            if held and self.end_if_obsolete(held):
+                continue
             turn = [held] if held else self._next_turn(min(per_turn, max_records - len(records)), max_bytes - size)
             if not turn:
                 break
@@ -203,13 +205,13 @@ class OutstandingRecords:
             and (text := self._partitions[self._key_of(record.ack_id)].dispatcher.last_failure(record.record.offset))
         }
 
+    def end_if_obsolete(self, record: DeliveredRecord) -> bool:
+        """Return whether a delivery that has waited for a later response is over. If it is useless by now, end it."""
+        return not self.is_in_flight(record) or self._partitions[self._key_of(record.ack_id)].end_if_obsolete(record)
+
     def end_finished(self, records: Iterable[DeliveredRecord]) -> list[DeliveredRecord]:
         """End the unsent deliveries whose records a late ack has finished, and return the others."""
-        return [
-            record
-            for record in records
-            if record.attempt == 1 or not self._partitions[self._key_of(record.ack_id)].end_if_done(record)
-        ]
+        return [record for record in records if record.attempt == 1 or not self.end_if_obsolete(record)]
 
     # Outcomes.
 

@@ -85,6 +85,7 @@ class NodePartitionOwner:
         def on_deleted(offsets: range) -> None:
             self._records.note_deleted(dispatcher.count_unfinished(offsets))
 
+        dispatcher.on_deleted.add(self._records.note_deleted)
         _, topic, partition = self._source
         reader = self._logs.follow_source(topic, self._topic_id, partition, offset, on_deleted)
         if self._records.leases is None:

@@ -5,8 +5,10 @@
     queued     a pull takes it                        leased      lease
     queued     it is too large for that pull, or      set aside   lease
                must be leased alone
+    queued     a trim deletes it, and it has no copy  dropped     the engine
     set aside  a pull accepts its size                leased      lease
     set aside  more than TOO_LARGE_MAX are set aside  failed      lease
+    set aside  a trim deletes it                      dropped     lease
     set aside  the member leaves                      queued      return_set_aside
     leased     extend                                 leased      extend
     leased     the response was lost                  queued      return_unprocessed
@@ -92,7 +94,7 @@ class PulledJobs:
     def _next(self, request: Receive) -> Sequence[DeliveredRecord]:
         max_bytes, max_deliveries = request.max_bytes, request.max_deliveries
         for ack_id, record in tuple(self.set_aside.items()):
-            if not self._records.is_in_flight(record):
+            if self._records.end_if_obsolete(record):
                 del self.set_aside[ack_id]
             elif record.size <= max_bytes:
                 return [self.set_aside.pop(ack_id)]

@@ -6,7 +6,7 @@ from functools import partial
 from ottla.cluster.event_loop.coarse_timers import Due
 from ottla.cluster.messaging.log_access.dependencies import ReadDependencies
 from ottla.cluster.messaging.log_access.log_continuity import find_discontinuity
-from ottla.cluster.messaging.log_access.partition_leader_client import MAX_WAIT_S, ReadBatches
+from ottla.cluster.messaging.log_access.partition_leader_client import MAX_WAIT_S, GetOffsetRange, ReadBatches
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition
@@ -71,16 +71,7 @@ class BatchRead:
         return replica is not None and find_discontinuity(replica, self._query.offset, continuation) is None
 
     def _own_replica(self) -> Partition | None:
-        """Return this node's replica if it is in sync."""
-        topic, partition = self._query.topic, self._query.partition
-        registration = self._node.metadata_view.image.partition(topic, partition)
-        if registration is None or self._node.incarnation.node_id not in registration.isr:
-            return None
-        try:
-            return self._node.fetch.partition(THIS_BROKER, topic, partition)
-        except OttlaError:
-            # The leader reports the reason.
-            return None
+        return own_replica(self._node, self._query.topic, self._query.partition)
 
     async def _wait_for_records(self, replica: Partition) -> None:
         """Wait until the replica has new records or another node must be asked."""
@@ -104,3 +95,25 @@ class BatchRead:
             self._schedule_check()
         else:
             self._changed.set()
+
+
+def own_replica(node: ReadDependencies, topic: str, partition: int) -> Partition | None:
+    """Return this node's replica if it is in sync."""
+    registration = node.metadata_view.image.partition(topic, partition)
+    if registration is None or node.incarnation.node_id not in registration.isr:
+        return None
+    try:
+        return node.fetch.partition(THIS_BROKER, topic, partition)
+    except OttlaError:
+        # The leader reports the reason.
+        return None
+
+
+async def find_start(node: ReadDependencies, topic: str, partition: int, offset: int) -> int:
+    """Return a partition's start offset, or one that is not above `offset` if that still exists. Raises OttlaError.
+
+    Only the leader can say that a record is deleted: a follower applies the retention by itself.
+    """
+    if (replica := own_replica(node, topic, partition)) is not None and replica.start_offset <= offset:
+        return 0
+    return (await node.leaders.call_once(GetOffsetRange(topic, partition))).start

@@ -42,7 +42,7 @@ These must never happen:
 """
 
 from collections import deque
-from collections.abc import Container, Hashable, Iterator, Sequence
+from collections.abc import Container, Hashable, Iterable, Iterator, Sequence
 from heapq import nsmallest
 
 from ottla.retries.core.actions import (
@@ -66,6 +66,7 @@ from ottla.retries.core.key_queue import (
     RESOLVING,
     RUNNING,
     STARTING,
+    WAITING,
     AfterDeadLetter,
     PendingRecord,
 )
@@ -444,6 +445,20 @@ class RetryEngine:
     def on_skip(self, offset: int) -> None:
         """Record that a record is finished without a call of the handler, which says nothing about an outage."""
         self._finish(self._end_unsuccessful(offset))
+
+    def drop_deleted(self, offsets: Iterable[int]) -> list[int]:
+        """Finish the records that wait and have no copy, because the source has deleted them. Returns their offsets."""
+        self._first_attempts.move_all()
+        dropped = []
+        for record in filter(None, map(self._records.get, offsets)):
+            if record.state is WAITING and record.stage is IN_MEMORY:
+                self._finish(record)
+                dropped.append(record.offset)
+        return dropped
+
+    def has_copy(self, offset: int) -> bool:
+        """Return whether an unfinished record is in the retry log, or on its way there."""
+        return (record := self._records.get(offset)) is not None and record.stage is not IN_MEMORY
 
     def on_batch_success(self, offsets: range) -> None:
         """Record that the handler returned for all records of `begin_batch`."""

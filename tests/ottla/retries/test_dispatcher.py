@@ -22,6 +22,7 @@ async def test_changes_and_due_times_wake_the_executor_once_although_it_begins_n
         Mock(next_due_ms=clock.now_ms() + 1000, unblock_ms=NEVER_MS),
         Mock(run=lambda end: end),
     )
+    dispatcher._deleted = Mock()
     running = asyncio.create_task(dispatcher.run(wake, failed))
 
     async def wake_ups() -> int:

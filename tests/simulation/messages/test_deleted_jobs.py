@@ -4,12 +4,16 @@ import asyncio
 
 import pytest
 
+from ottla import App, Message
 from ottla.cluster.messaging.consumers.pulled_group import IDLE_S
+from ottla.cluster.messaging.log_access import batch_read
 from ottla.cluster.messaging.log_access.partition_leader_client import DeleteRecordsBefore
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import CreateTopics, DeleteTopics, NewTopic
+from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
-from tests.simulation.brokers import TOPIC
-from tests.simulation.messages.queues import Queue, job_queue, jobs
+from tests.simulation.brokers import TOPIC, connect_clients
+from tests.simulation.messages.queues import Queue, job_queue, jobs, next_records
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
 
@@ -49,6 +53,69 @@ async def test_a_trim_of_finished_jobs_is_not_reported() -> None:
     async with job_queue(*"abcdef") as queue:
         await trim_after_the_first_and_third_job(queue, 1)
         assert not (await queue.pull_response()).HasField("deleted_records")
+
+
+async def trim(queue: Queue, before: int) -> None:
+    await queue.broker().messaging.leaders.call(DeleteRecordsBefore(TOPIC, 0, before))
+    await asyncio.sleep(2)
+
+
+@pytest.mark.parametrize("key", [None, "one key"])
+@pytest.mark.parametrize("has_replica", [True, False])
+async def test_pull_hands_out_no_job_that_was_read_before_a_trim(
+    key: str | None, has_replica: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not has_replica:
+        monkeypatch.setattr(batch_read, "own_replica", lambda *_: None)
+    async with job_queue() as queue:
+        await queue.publish(*map(str, range(5000)), key=key)
+        in_progress = await queue.pull(max_records=1, ack_deadline_ms=60_000)
+        await trim(queue, 4999)
+        await queue.ack(in_progress)
+        deleted, response = 0, pb.PullResponse()
+        while not response.records:
+            response = await queue.pull_response()
+            deleted += response.deleted_records
+        assert (jobs(response.records), deleted) == (["4999"], 4998)
+
+
+async def test_a_stream_gets_no_job_that_was_read_before_a_trim() -> None:
+    async with job_queue(*map(str, range(5000))) as queue, queue.stream(max_outstanding_records=2) as line:
+        sent = await next_records(line)
+        await trim(queue, 4999)
+        line.say(pb.ConsumeRequest(ack=[each.ack_id for each in sent]))
+        assert jobs(await next_records(line)) == ["4999"]
+
+
+async def test_a_trim_ends_missed_and_oversized_jobs_but_leaves_those_in_the_retry_log() -> None:
+    async with job_queue("retried", "missed", "x" * 2000) as queue:
+        retried, _ = await queue.pull(max_response_bytes=1000, ack_deadline_ms=5000)
+        await queue.nack([retried], delay_ms=10_000)
+        with pytest.raises(OttlaError, match="max_response_bytes"):
+            await queue.pull(max_response_bytes=1000, max_wait_ms=100)
+        await trim(queue, 3)
+        assert await queue.work() == ["retried"]
+
+
+@pytest.mark.parametrize("batch", [False, True])
+async def test_a_handler_gets_no_job_that_was_read_before_a_trim(batch: bool) -> None:
+    async with job_queue(*map(str, range(5000))) as queue:
+        app, handled, may_end = App("billing", bootstrap=connect_clients(queue.cluster)), [], asyncio.Event()
+
+        async def handle_many(messages: list[Message]) -> None:
+            handled.extend(message.offset for message in messages)
+            await may_end.wait()
+
+        async def handle_one(message: Message) -> None:
+            await handle_many([message])
+
+        app.listen(TOPIC, **{"batch": 10} if batch else {"concurrency": 10})(handle_many if batch else handle_one)
+        async with app:
+            await until(lambda: len(handled) == 10, 30, "the first calls")
+            await trim(queue, 4999)
+            may_end.set()
+            await until(lambda: 4999 in handled, 30, "the last job")
+        assert handled == [*range(10), 4999]
 
 
 async def recreate(queue: Queue) -> None:

@@ -13,9 +13,11 @@ import pytest
 from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.table import METHODS
+from ottla.cluster.messaging.log_access.partition_leader_client import DeleteRecordsBefore
 from ottla.errors import OttlaError
 from ottla.simulator.cluster import SimCluster
 from ottla.v1 import messaging_pb2 as pb
+from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
 from tests.simulation.messages.queues import now_s
 from tests.support.callers import ANYBODY
@@ -168,6 +170,19 @@ async def test_without_the_option_a_job_gets_five_minutes_and_then_ten(options: 
         while not (acked := (await slow.responses.get()).acked):
             pass
         assert acked == [record.ack_id]
+
+
+async def test_a_record_that_waits_for_the_next_response_is_not_sent_after_a_trim() -> None:
+    async with group_with_record() as group:
+        for key in "bc":
+            await group.publish(key)
+        client = group.join(60, max_response_bytes=80)
+        client.reads.clear()
+        await asyncio.sleep(1)
+        await group.cluster.brokers()[0].messaging.leaders.call(DeleteRecordsBefore(TOPIC, 0, 2))
+        await asyncio.sleep(2)
+        client.reads.set()
+        assert [(await client.next_record()).record.key_text for _ in range(2)] == ["a", "c"]
 
 
 async def test_the_time_in_which_a_quota_withholds_records_does_not_count() -> None:

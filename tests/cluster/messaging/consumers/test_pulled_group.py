@@ -46,6 +46,7 @@ def mock_consumer() -> Mock:
     consumer.partitions.lost.error.return_value = None
     consumer.records.leases = Leases(asyncio.get_running_loop().time)
     consumer.records.end_finished = list
+    consumer.records.end_if_obsolete.return_value = False
     return consumer
 
 
