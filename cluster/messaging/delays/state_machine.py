@@ -21,6 +21,8 @@ from ottla.storage.producers.request_ids import KEPT_MS
 
 READ_PER_STEP = 2000
 MARK_RETRY_MS = 1000
+MARKS_PER_STEP = 1000
+"""Deliveries go on while their marks fail. All marks of a node would block the event loop, and not fit into a batch."""
 KNOWN_MS = KEPT_MS - SKEW_MAX_MS
 """How long after a send the topic's log still recognizes its requests, by any node's clock."""
 
@@ -96,7 +98,8 @@ class DelayStateMachine:
         self, partition_name: str, names: Sequence[str], retry_ms: int, _cause: OttlaError
     ) -> CoordinatorStep[DelayRecord]:
         _, others = self._unmarked.get(partition_name, (0, []))
-        self._unmarked[partition_name] = retry_ms, [*others, *names]
+        others += names
+        self._unmarked[partition_name] = retry_ms, others
         return CoordinatorStep()
 
     # CoordinatorStateMachine and TracksOffsets.
@@ -144,8 +147,11 @@ class DelayStateMachine:
         retry_ms, names = self._unmarked.get(key, (0, []))
         if not names or retry_ms > now.now_ms:
             return CoordinatorStep()
-        del self._unmarked[key]
-        return self.delivered(key, names, now)
+        portion = names[:MARKS_PER_STEP]
+        del names[:MARKS_PER_STEP]
+        if not names:
+            del self._unmarked[key]
+        return self.delivered(key, portion, now)
 
     def next_deadline_ms(self, key: str) -> int | None:
         """Return when marking must be retried."""

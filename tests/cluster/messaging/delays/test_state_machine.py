@@ -140,6 +140,18 @@ def test_a_failed_write_of_a_delivery_is_retried() -> None:
     assert log.machine.next_deadline_ms(str(WHERE)) is None
 
 
+def test_the_marks_that_have_failed_during_a_long_outage_are_written_in_portions() -> None:
+    log, key, later = Log(), str(WHERE), Timestamps(NOW.now_ms + MARK_RETRY_MS, 0)
+    for request in range(2500):
+        log.take(request, 200)
+    log.machine.delivered(key, list(log.machine.waiting), NOW).on_failure(CoordinatorNotAvailableError("full"))
+    sizes = []
+    while log.machine.next_deadline_ms(key) is not None:
+        log.keep(step := log.machine.expire(key, later))
+        sizes.append(len(step.records))
+    assert (sizes, log.machine.waiting) == ([1000, 1000, 500], {})
+
+
 def test_a_batch_that_may_be_in_delivery_keeps_its_partition_after_a_failover() -> None:
     """The old clock may have been ahead. Batches that cannot be in delivery yet may follow their key."""
     log = Log()
