@@ -8,7 +8,6 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
-from ottla.cluster.messaging.delays.state_machine import PendingDelivery
 from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange
 from ottla.cluster.messaging.publishing.audit_topic import AuditTopic
 from ottla.errors import ErrorCode, OttlaError
@@ -188,7 +187,7 @@ async def test_a_node_keeps_250000_delayed_requests() -> None:
         shards = [shard for each in queue.cluster.brokers() for shard in each.messaging.delay_leader.runtime.shards()]
         (waiting,) = [shard.machine.waiting for shard in shards if shard.machine.waiting]
         # Storing that many would take minutes.
-        waiting |= dict.fromkeys(map(str, range(249_998)), PendingDelivery("", 0, 0))
+        waiting |= dict.fromkeys(map(str, range(249_998)), next(iter(waiting.values())))
         await publish_once(queue.broker(), request("a/1", "1", delay_ms=HOUR_MS))
         with raises_code(ErrorCode.RECORD_LIST_TOO_LARGE):
             await publish_once(queue.broker(), request("a/2", "2", delay_ms=HOUR_MS))

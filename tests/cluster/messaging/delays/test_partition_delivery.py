@@ -25,7 +25,9 @@ async def test_no_request_is_sent_before_it_was_searched_for(appended: int) -> N
     context.clock.wall_ms.return_value = 1_000_000
     context.earlier.find = AsyncMock(side_effect=find)
     delivery = PartitionDelivery(Mock(), TARGET, context)
-    delivery.waiting += (PendingDelivery(str(DelayKey(TARGET, number)), 0, number, 1) for number in range(12_000))
+    delivery.waiting += (
+        PendingDelivery(str(DelayKey(TARGET, number)), 0, number, 1, known_until_ms=1) for number in range(12_000)
+    )
     await delivery._find_earlier()
     next_send = list(delivery.waiting)[:1000]
     assert [each.offset for each in next_send] == list(range(appended, appended + 1000))
