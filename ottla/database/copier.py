@@ -33,20 +33,29 @@ class Copier:
         await repeat_until_cancelled(what, self._copy)
 
     async def _copy(self) -> None:
+        """Copy until the topic turns out to be a new one."""
         position = await self._dead_letters.position(self._group)
+        # A new topic may have grown beyond the position, so the newest copied dead letter is read again, and compared.
+        stored = await self._dead_letters.find(group=self._group, status=None, newest_first=True, limit=1)
+        known = [each.dead_letter for each in stored]
+        next_offset = known[0].number if known else position
         async with Consumer(self._bootstrap, resolve_claim_checks=False).with_placeholders() as consumer:
-            consumer.assign([(self._topic, 0)], start=position)
+            consumer.assign([(self._topic, 0)], start=next_offset)
             while True:
                 records = await consumer.poll(FOREVER_S)
                 if not records:
                     continue
-                if records[0].offset < position:
+                if records[0].offset < next_offset or any(_has_replaced(records[0], each) for each in known):
                     log.warning("%s was recreated: the copy of its previous content is deleted", self._topic)
                     await self._dead_letters.forget(self._group, position)
-                    position = 0
-                end = records[-1].offset + 1
-                await self._dead_letters.take(self._group, position, _entries(records), end)
-                position = end
+                    return
+                next_offset = records[-1].offset + 1
+                await self._dead_letters.take(self._group, position, _entries(records), next_offset)
+                position = max(position, next_offset)
+
+
+def _has_replaced(record: ConsumerRecord, dead_letter: DeadLetterRecord) -> bool:
+    return record.offset == dead_letter.number and record.timestamp_ms != dead_letter.died_ms
 
 
 def _entries(records: Sequence[ConsumerRecord]) -> list[DeadLetterRecord | DeadLetterDecision]:

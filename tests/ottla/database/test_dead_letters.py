@@ -206,8 +206,9 @@ def test_a_copier_goes_on_where_another_was(
     assert [each.dead_letter.number for each in run(dead_letters.find(status=DeadLetterStatus.DISCARDED))] == [0]
 
 
+@pytest.mark.parametrize("count", [3, 12])
 def test_a_topic_that_was_recreated_is_copied_again(
-    dead_letters: DeadLetterTable, database: Database, ottla_cluster: Cluster
+    dead_letters: DeadLetterTable, database: Database, ottla_cluster: Cluster, count: int
 ) -> None:
     group = ottla_cluster.group()
     topic = ottla_cluster.topic(topic_names.dead_letters(group))
@@ -218,12 +219,12 @@ def test_a_topic_that_was_recreated_is_copied_again(
         async with Admin(ottla_cluster.grpc) as admin:
             await admin.delete_topic(topic)
         ottla_cluster.topic(topic)
-        await send_to_dead_letters(ottla_cluster, group, 3)
+        await send_to_dead_letters(ottla_cluster, group, count)
         copying = [Copying(database, ottla_cluster, group) for _ in range(2)]
-        await asyncio.gather(*(each.until(5) for each in copying))
+        await asyncio.gather(*(each.until(count + 2) for each in copying))
 
     run(work())
-    assert offsets(dead_letters, group) == [0, 1, 2]
+    assert offsets(dead_letters, group) == list(range(count))
 
 
 @pytest.mark.level("nightly")
