@@ -92,6 +92,7 @@ With `acknowledge`, a member accepts 80% of a response's records, releases 15% a
 first renews their locks, which librdkafka cannot. With `expire`, it waits for about a lock's duration. With `close`
 and `kill`, it ends without acknowledging, and a new member starts.""",
     ),
+    "`[jobs]`": (scenario.JobWorkload, "After the faults, the test checks that the queue moves."),
     "`[counters]`": (scenario.CounterWorkload, "They often decide on a stale state, and repeat old requests."),
     "`[storage]`": (
         scenario.StorageWorkload,

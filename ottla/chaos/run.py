@@ -18,6 +18,7 @@ from ottla.chaos.faults.replicas import DamageReplica
 from ottla.chaos.faults.support import check_supported
 from ottla.chaos.final_checks import FinalChecks
 from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, TopicDescribed, ViolationObserved
+from ottla.chaos.jobs.workload import JobClients
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, Workload
@@ -81,6 +82,7 @@ class ChaosRun:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self._shares = ShareClients(scenario, target, topic, self.recorder) if scenario.shares else None
         self._counters = CounterClients(scenario, target, topic, self.recorder) if scenario.counters else None
+        self._jobs = JobClients(scenario, target, topic, self.recorder) if scenario.jobs else None
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.observer.input_topic = scenario.service.topics[0] if scenario.service else ""
         self.observer.hosts = scenario.hosts if isinstance(target, OwnedTarget) else []
@@ -136,6 +138,8 @@ class ChaosRun:
             yield "wrong-read"
         if self._counters is not None:
             yield "lost-update"
+        if self._jobs is not None:
+            yield from ("wrong-job", "stalled-queue")
         if self._restores is not None:
             yield "wrong-restore"
         if any(isinstance(KINDS[fault.kind], DamageReplica) for fault in self._plan):
@@ -168,18 +172,7 @@ class ChaosRun:
             await self._inject_faults(tasks)
             await self._check_queue_counts()
             self.phase = "reading the log"
-            if self._transactions is not None:
-                await self._transactions.finish_transactions(tasks, self.scenario.guarantees.recovery_seconds)
-            await self._storage.finish_storage(self.scenario.guarantees.recovery_seconds)
-            if self._counters is not None:
-                await self._counters.finish_counters(self.scenario.guarantees.recovery_seconds)
-            await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
-            await self._check_queue_counts()
-            if self._shares is not None:
-                await self._shares.finish_shares(self.scenario.guarantees.recovery_seconds)
-            if self._app is not None:
-                self.phase = "waiting for the last results"
-                await self._app.finish_app()
+            await self._finish_clients(tasks)
             if self._restores is not None:
                 await self._restores.end_backups()
             if self.scenario.simulator is not None and isinstance(self._target, SimulatedTarget):
@@ -208,6 +201,9 @@ class ChaosRun:
         self._storage.start_storage(tasks)
         if self._counters is not None:
             self._counters.start_counters(tasks)
+        if self._jobs is not None:
+            self._jobs.start_jobs(tasks)
+            self.observer.other_topics.append(topic_names.retry_log(self._jobs.group, self._jobs.topic))
 
     async def _inject_faults(self, tasks: asyncio.TaskGroup) -> None:
         target = self._target
@@ -219,6 +215,22 @@ class ChaosRun:
             raise ChaosError("the state of the nodes is unknown, so the log was not read")
         if disturbing is not None:
             disturbing.cancel()
+
+    async def _finish_clients(self, tasks: asyncio.TaskGroup) -> None:
+        if self._jobs is not None:
+            await self._jobs.finish_jobs(self.scenario.guarantees.recovery_seconds)
+        if self._transactions is not None:
+            await self._transactions.finish_transactions(tasks, self.scenario.guarantees.recovery_seconds)
+        await self._storage.finish_storage(self.scenario.guarantees.recovery_seconds)
+        if self._counters is not None:
+            await self._counters.finish_counters(self.scenario.guarantees.recovery_seconds)
+        await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
+        await self._check_queue_counts()
+        if self._shares is not None:
+            await self._shares.finish_shares(self.scenario.guarantees.recovery_seconds)
+        if self._app is not None:
+            self.phase = "waiting for the last results"
+            await self._app.finish_app()
 
     async def _check_queue_counts(self) -> None:
         if self.scenario.simulator is not None and isinstance(self._target, SimulatedTarget):
@@ -240,6 +252,9 @@ class ChaosRun:
         if self._counters is not None:
             await self._counters.create_topic(replicas, config)
             self.observer.storage_topics.append(self._counters.topic)
+        if self._jobs is not None:
+            await self._jobs.create_topic(replicas, config)
+            self.observer.storage_topics.append(self._jobs.topic)
         replicas, config = min(workload.replicas, replicas), config | workload.topic_config
         await self._target.admin.create_topic(self._topic, workload.partitions, replicas, config)
         self.observer.expects_topic = True

@@ -326,6 +326,19 @@ class CounterWorkload(_Section, frozen=True):
     """Settings of their topic."""
 
 
+class JobWorkload(_Section, frozen=True):
+    """A job queue with busy keys, whose workers have outages. It needs the simulator."""
+
+    call: Literal["pull", "consume"] = "pull"
+    """How the workers get their jobs."""
+    workers: Annotated[int, Meta(ge=1, le=20)] = 2
+    """Each runs its jobs concurrently."""
+    rate: Annotated[float, Meta(ge=0.5, le=1000)] = 2
+    """Jobs per second, besides the backlog of the busy keys and the jobs between it."""
+    outage_every: Annotated[float, Meta(ge=1, le=86_400)] = 6
+    """The average seconds between two outages, in which the workers nack every job."""
+
+
 class StorageWorkload(_Section, frozen=True):
     """Clients whose records are compacted, deleted, tiered and restored. Each knows what its topics must contain."""
 
@@ -468,6 +481,7 @@ class ChaosScenario(_Section, frozen=True):
     transactions: TransactionWorkload | None = None
     shares: ShareWorkload | None = None
     counters: CounterWorkload | None = None
+    jobs: JobWorkload | None = None
     storage: StorageWorkload | None = None
     simulator: SimulatorOptions | None = None
     faults: tuple[FaultRule, ...] = ()
@@ -532,6 +546,8 @@ class ChaosScenario(_Section, frozen=True):
             records += self.seconds * self.transactions.rate * len(self.transactions.processors) * TRANSACTION_RECORDS
         if self.counters is not None:
             records += self.seconds * self.counters.rate * self.counters.clients
+        if self.jobs is not None:
+            records += self.seconds * self.jobs.rate
         if self.storage is not None:
             records += self.seconds * self.storage.rate * len(self.storage.topics)
         if records > RECORDS_MAX:

@@ -17,6 +17,7 @@ from ottla.chaos.scenario import (
     CounterWorkload,
     FaultRule,
     Guarantees,
+    JobWorkload,
     ShareWorkload,
     SimulatorOptions,
     StorageWorkload,
@@ -50,8 +51,11 @@ from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
+from ottla.retries.core.blocking_keys import BlockingKeys
+from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.core.source_progress import SourceProgress
+from ottla.retries.retry_log import RetryLog
 from ottla.simulator.disk import SimDisk
 from ottla.storage.compaction import compactor
 from ottla.storage.errors import OffsetOutOfRangeError
@@ -326,6 +330,25 @@ def a_lookup_by_time_finds_nothing(patch: pytest.MonkeyPatch) -> None:
 @found_by(replace(QUIET, counters=CounterWorkload()), "lost-update")
 def a_condition_ignores_the_keys(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(KeyScan, "_find_conflict", lambda *_: None)
+
+
+@found_by(replace(QUIET, jobs=JobWorkload()), "stalled-queue")
+def busy_keys_stay_in_memory(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(BlockingKeys, "move", lambda *_: None)
+
+
+@found_by(replace(QUIET, jobs=JobWorkload("consume")), "stalled-queue")
+def acknowledgements_wait_for_a_slow_retry_log(patch: pytest.MonkeyPatch) -> None:
+    async def until_seen(original: Any, *args: Any) -> None:
+        await asyncio.sleep(1)
+        await original(*args)
+
+    wrap(patch, RetryLog, "until_seen", until_seen)
+
+
+@found_by(replace(QUIET, jobs=JobWorkload()), "wrong-job")
+def the_jobs_of_a_key_run_together(patch: pytest.MonkeyPatch) -> None:
+    wrap(patch, PendingRecords, "add", lambda original, records, offset, _key: original(records, offset, None))
 
 
 @found_by(BACKUP, "wrong-restore")

@@ -96,6 +96,8 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("effect-order", [*APP, HandlerOp(6.5, 4, 0, "ok"), AppFinished(40, ())]),
     ("app-check", [*GOOD, ViolationObserved(1, "app-check", "")]),
     ("wrong-read", [*GOOD, ViolationObserved(1, "wrong-read", "")]),
+    ("wrong-job", [*GOOD, ViolationObserved(1, "wrong-job", "")]),
+    ("stalled-queue", [*GOOD, ViolationObserved(1, "stalled-queue", "")]),
     ("lost-update", [*GOOD, ViolationObserved(1, "lost-update", "")]),
     ("wrong-restore", [*GOOD, ViolationObserved(1, "wrong-restore", "")]),
     ("unrepaired", [*GOOD, ViolationObserved(1, "unrepaired", "")]),
