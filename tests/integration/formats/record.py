@@ -29,7 +29,7 @@ from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 FOLDER = Path(__file__).parent
 CENTURY_MS = 100 * 365 * 24 * 3600 * 1000
-DELIVERY_COUNT_LIMIT = 5
+DELIVERY_COUNT_LIMIT = 2
 """The default of share groups."""
 SETTINGS = {
     **contents.SETTINGS,
@@ -92,6 +92,8 @@ async def _jobs(cluster: LocalCluster) -> None:
     async with ottla.Admin(cluster.bootstrap) as admin, ottla.Producer(cluster.bootstrap) as producer:
         group = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_GROUP, name="workers")
         await admin.alter_configs(group, set_={"share.auto.offset.reset": "earliest"})
+        group.name = "testers"
+        await admin.alter_configs(group, set_={"share.delivery.count.limit": str(DELIVERY_COUNT_LIMIT)})
         for job in contents.JOBS:
             await producer.send("jobs", job)
 
