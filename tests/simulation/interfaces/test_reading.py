@@ -147,9 +147,10 @@ async def reset(stage, _):
     yield
 
 
+GONE = "was deleted|created again|no topic|does not exist|has changed during the copy|has not accepted a commit"
 EVENTS = {
     nothing: "",
-    created_again: (GONE := "was deleted|created again|no topic|does not exist|has changed during the copy"),
+    created_again: GONE,
     created_smaller: f"{GONE}|t-1 has no leader|there is no partition 1",
     created_larger: f"{GONE}|Keys have moved",
     grown: "Keys have moved|has changed during the copy",
