@@ -7,9 +7,11 @@ appends resume as soon as space is free. A disk with too few free inodes counts 
 Half of the reserve is for the appends without which a full disk could never be worked off. Each `Purpose` stops at a
 mark of its own, so that the larger ones cannot take the room of commits:
 
-    16 MiB free         14                  12                  10                  8                   0
-        | the last      | copies for        | the other records | commits, and ends | metadata, indexes,  |
-        | records       | retries           | of retry logs     | of transactions   | compaction          |
+    16 MiB free     15            14                  10                  8                    0
+        | the last  | copies for  | the other records | commits, and ends | metadata, indexes, |
+        | records   | retries     | of retry logs     | of transactions   | compaction         |
+
+Each copy needs further records until its job is finished, so these have more room.
 
 Another program can still fill the disk. For that case the guard keeps the reserve file of `storage/disk_reserve`.
 """
@@ -42,13 +44,13 @@ MAX_FILL_BYTES_PER_S = 2 << 30
 class Purpose(Enum):
     """What an append is for. The value is the share of the reserve that must stay free after it."""
 
-    RECORDS = 7 / 8
+    RECORDS = 15 / 16
     """These begin only on a disk that is not full."""
-    RETRY_COPY = 6 / 8
+    RETRY_COPY = 14 / 16
     """A failed record moves to a retry log or to the dead letters."""
-    RETRY_STATE = 5 / 8
+    RETRY_STATE = 10 / 16
     """A worker claims a partition, or notes what has become of a retry."""
-    COMMIT = 4 / 8
+    COMMIT = 8 / 16
     """A group commits, or a transaction ends: an open one keeps records from being uploaded or compacted."""
 
 
@@ -63,6 +65,8 @@ class DiskGuard:
         self._records_mark = int(Purpose.RECORDS.value * reserve_bytes)
         self._limited_log = RateLimitedLogger(log, LASTING_S)
         self.full = False
+        self.full_peers: frozenset[int] = frozenset()
+        """The other nodes whose disks are full, as the controller knows them."""
         self._reason = ""
         """Why the disk counts as full."""
         self._free_bytes = reserve_bytes

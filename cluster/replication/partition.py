@@ -17,15 +17,16 @@ from ottla.cluster.replication.partition_state import ElectedState, FollowerStat
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.cluster.replication.replica_compaction import ReplicaCompaction
 from ottla.common.callbacks import Callbacks
+from ottla.common.disk_space import FULL_DISK_REMEDY, disk_is_full
 from ottla.common.wording import counted
-from ottla.kraft.metadata.errors import FencedLeaderEpochError
+from ottla.kraft.metadata.errors import FencedLeaderEpochError, PolicyViolationError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
 from ottla.kraft.metadata.topic_roles import TopicRole, role_of
 from ottla.records import stream
 from ottla.records.batch import batch_without_records
 from ottla.records.buffer import Buffer
-from ottla.retries.core.retry_log_records import TIMESTAMP
+from ottla.retries.core import dead_letter_records, retry_log_records
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import DiskReads
 from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
@@ -41,8 +42,11 @@ _PURPOSES = {
     TopicRole.RETRY_LOG: Purpose.RETRY_STATE,
     TopicRole.DEAD_LETTERS: Purpose.RETRY_COPY,
 }
-_COPY_HEADER = TIMESTAMP.encode()
-"""In a retry log, only the copy of a record has it."""
+_COPY_HEADERS = {
+    Purpose.RETRY_STATE: retry_log_records.TIMESTAMP.encode(),
+    Purpose.RETRY_COPY: dead_letter_records.PREFIX.encode(),
+}
+"""In a retry log and among dead letters, only the copy of a record has such a header."""
 
 
 class TopicIdPartition(NamedTuple):
@@ -195,7 +199,7 @@ class Partition:
     def require_writable(self, *, acks_all: bool, batches: LeaderAppend = b"") -> LeaderState:
         """Return the leader's state if it accepts an append now.
 
-        Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError.
+        Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError, PolicyViolationError.
         """
         state = self.leader()
         if acks_all and not state.has_enough_replicas:
@@ -204,10 +208,25 @@ class Partition:
                 f"{state.effective_min_isr}: nothing was appended; try again when more brokers are up"
             )
         data, purpose = bytes_of(batches), Purpose.COMMIT if isinstance(batches, MarkerAppend) else self._purpose
-        if purpose is Purpose.RETRY_STATE and self._guard.full and _COPY_HEADER in bytes(data):
+        if (self._guard.full or self._guard.full_peers) and _is_copy(purpose, data):
+            self._require_room_for_copy(state, len(data))
             purpose = Purpose.RETRY_COPY
         self._guard.require_room(self.name, self._node_id, purpose, len(data))
         return state
+
+    def _require_room_for_copy(self, state: LeaderState, size_bytes: int) -> None:
+        """Refuse the copy of a job for good if no other leader could store it either. Raises PolicyViolationError.
+
+        Its group then continues without it. A retriable error would hold up everything that the group writes later.
+        """
+        guard = self._guard
+        full = state.isr & (guard.full_peers | {self._node_id} if guard.full else guard.full_peers)
+        if len(state.isr) - len(full) >= state.effective_min_isr or not full:
+            return
+        # A follower of a retry log takes whatever comes, so copies would use up its room for the other records.
+        has_room = guard.has_room(Purpose.RETRY_COPY, size_bytes) if guard.full else self._purpose is Purpose.RETRY_COPY
+        if not has_room:
+            raise PolicyViolationError(f"{self.name} takes no more jobs: {disk_is_full(full)}: {FULL_DISK_REMEDY}")
 
     def append_as_follower(self, batches: Buffer, times: AppendTimes) -> None:
         """Append records from the leader with its append times. Raises DiskFullError and the log's errors."""
@@ -511,3 +530,7 @@ class Partition:
         self.offline = error
         self.become_follower(-1, self.role.leader_epoch)
         self.on_offline.run()
+
+
+def _is_copy(purpose: Purpose, batches: Buffer) -> bool:
+    return purpose in _COPY_HEADERS and _COPY_HEADERS[purpose] in bytes(batches)

@@ -50,7 +50,7 @@ from ottla.common.clock import Clock
 from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.degradation import Health
+from ottla.kraft.metadata.degradation import Health, Reason
 from ottla.kraft.metadata.image import MetadataPosition, PartitionRegistration
 from ottla.storage.disk import shortage
 from ottla.storage.errors import LogOfflineError
@@ -397,6 +397,8 @@ class ReplicaManager:
 
     def health_changed(self, health: Health) -> None:
         """Remove degraded followers from the ISRs that can spare them, and readmit those that are needed or healthy."""
+        full = {fault.node_id for fault in health.degradations if fault.reason is Reason.DISK_FULL}
+        self.disk_guard.full_peers = frozenset(full - {self.node_id})
         if self._proposals.set_health(health, self.node_id):
             self._health_changed.set()
 

@@ -7,9 +7,10 @@ from unittest.mock import patch
 import pytest
 
 from ottla.cluster.replication.disk_guard import POLL_S, DiskGuard
-from ottla.errors import ErrorCode
+from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import BatchBuilder
 from ottla.retries.core.retry_log_records import TIMESTAMP
+from ottla.retries.ports import refuses_record
 from ottla.storage.errors import DiskFullError
 from tests.cluster.replication.replicas import append, disk, lead, replica
 from tests.storage.batches import NOW_MS
@@ -78,7 +79,7 @@ def test_a_large_batch_waits_for_room_instead_of_taking_the_reserve() -> None:
         append(partition, bytes(900))
     guard.check_free_space()
     assert guard.full
-    on.capacity += 800
+    on.capacity += 900
     guard.check_free_space()
     assert append(partition, bytes(900)) == 0
 
@@ -87,8 +88,8 @@ def test_a_large_batch_waits_for_room_instead_of_taking_the_reserve() -> None:
     ("topic", "is_copy", "stops_at_mib"),
     [
         ("jobs", False, 16),
-        ("workers.dead-letters", False, 12),
-        ("workers.jobs.retry-log", True, 12),
+        ("workers.dead-letters", False, 14),
+        ("workers.jobs.retry-log", True, 14),
         ("workers.jobs.retry-log", False, 10),
         ("__consumer_offsets", False, 8),
         ("__share_group_state", False, 8),
@@ -110,5 +111,6 @@ def test_each_kind_of_append_stops_at_its_mark(topic: str, is_copy: bool, stops_
         partition.append_as_leader(data, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
 
     append_with((stops_at_mib << 20) + 200)
-    with pytest.raises(DiskFullError, match="the disk is full on node 1"):
+    with pytest.raises(OttlaError, match="the disk is full on node 1") as raised:
         append_with((stops_at_mib << 20) - 1)
+    assert refuses_record(raised.value) is is_copy is not raised.value.retriable

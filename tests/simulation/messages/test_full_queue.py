@@ -1,6 +1,7 @@
 """Workers drain a queue that has filled all disks."""
 
 import asyncio
+from itertools import batched
 
 import grpc.aio
 import pytest
@@ -17,19 +18,19 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from tests.simulation.brokers import TOPIC
-from tests.simulation.messages.queues import GROUP, job_queue, jobs
+from tests.simulation.messages.queues import GROUP, job_queue, jobs, now_s
 from tests.simulation.replicated_topic import replicated_topic
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
 
-async def leave_free(cluster: SimCluster, free_bytes: int) -> None:
+async def leave_free(cluster: SimCluster, free_bytes: int, full: int = 3) -> None:
     await asyncio.sleep(1)
-    for node in cluster.nodes:
+    for node in cluster.nodes[:full]:
         node.disk.capacity = node.disk.used_bytes() + free_bytes
     await asyncio.sleep(POLL_MAX_S + 2)
-    assert all(set(broker.full_disks()) == {1, 2, 3} for broker in cluster.brokers())
+    assert all(len(broker.full_disks()) == full for broker in cluster.brokers())
 
 
 async def test_jobs_are_pulled_retried_given_up_and_acknowledged() -> None:
@@ -41,6 +42,26 @@ async def test_jobs_are_pulled_retried_given_up_and_acknowledged() -> None:
         await queue.nack([rejected], reject=True)
         assert await queue.work() == ["retried"]
         assert jobs(await queue.dead_letters()) == ["rejected"]
+
+
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("full", [2, 3])
+@pytest.mark.parametrize("backlog", ["failed once", "behind one key"])
+async def test_jobs_are_finished_although_their_copies_find_no_room(backlog: str, full: int) -> None:
+    async with job_queue() as queue:
+        unfinished = {f"{number:04}" + 10_000 * "x" for number in range(1500)}
+        for part in batched(sorted(unfinished), 50, strict=True):
+            await queue.publish(*part, key="busy" if backlog == "behind one key" and part[0] < "1400" else None)
+        await leave_free(queue.cluster, RESERVE_BYTES - 1, full)
+        while unfinished:
+            pulled = await queue.pull(ack_deadline_ms=60_000)
+            assert pulled, len(unfinished)
+            failed = [job for job in pulled if backlog == "failed once" and job.delivery == 1]
+            done, began_s = [job for job in pulled if job not in failed], now_s()
+            await queue.nack(failed, delay_ms=2000)
+            await queue.ack(done)
+            assert now_s() - began_s < 1
+            unfinished.difference_update(jobs(done))
 
 
 async def test_commits_continue_because_their_log_is_compacted() -> None:
