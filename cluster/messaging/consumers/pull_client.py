@@ -120,10 +120,14 @@ class PullClient:
         if not (ack_ids := settle.ack_ids()):
             return ()
         check_ack_ids(ack_ids)
+
+        async def attempt(left_s: float) -> PullReply:
+            # The client must get the reason before its own deadline ends the call.
+            async with asyncio.timeout(left_s):
+                return await self._coordinators.call_target_once(settle, ATTEMPT_S + REPLY_MARGIN_S)
+
         try:
-            reply = await retry_with_backoff(
-                lambda _: self._coordinators.call_target_once(settle, ATTEMPT_S + REPLY_MARGIN_S), max_wait_s
-            )
+            reply = await retry_with_backoff(attempt, max_wait_s)
         except RetryTimeoutError as error:
             raise PeerGoneError(
                 f"the node that has the leases of group {settle.group} was not reached {error}"

@@ -88,5 +88,5 @@ async def test_calls_that_fail_name_the_full_disks() -> None:
             (stub.Publish, pb.PublishRequest(topic=TOPIC, records=[{"value_text": "job"}], request_id="1")),
         ):
             with pytest.raises(grpc.aio.AioRpcError) as raised:
-                await call(request)
+                await call(request, timeout=10)
             assert "the disk is full on node" in raised.value.details()
