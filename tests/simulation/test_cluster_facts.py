@@ -62,8 +62,8 @@ async def test_any_node_knows_how_far_a_group_is_behind() -> None:
     await asyncio.sleep(25)
     for broker in cluster.brokers():
         facts = await broker.survey.facts()
-        assert facts.offsets[TOPIC, 0] == (0, 15)
-        assert facts.offsets[TOPIC, 1] == (0, 3)
+        assert facts.offsets[TOPIC, 0][:2] == (0, 15)
+        assert facts.offsets[TOPIC, 1][:2] == (0, 3)
         behind = _lag(facts, 0)
         assert (behind.offset, behind.lag) == (10, 5)
         assert 30 <= behind.lag_s < 32

@@ -54,6 +54,7 @@ TABLE = {
     "TransactionalBatchError": (53, False, CODE.PERMISSION_DENIED),
     "LogOfflineError": (56, True, CODE.UNAVAILABLE),
     "DiskFullError": (56, True, CODE.UNAVAILABLE),
+    "NoHolesError": (56, False, CODE.UNAVAILABLE),
     "TooManyFilesError": (56, True, CODE.UNAVAILABLE),
     "LogDamagedError": (56, False, CODE.UNAVAILABLE),
     "SegmentDamagedError": (56, True, CODE.UNAVAILABLE),

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any
+from unittest.mock import Mock
 
 import grpc
 import grpc.aio
@@ -31,11 +32,11 @@ class Client:
         self.status: grpc.StatusCode | None = None
         self._caller = ANYBODY._replace(principal=principal)
 
-    async def log_in_call(self, _method: str, _context: object) -> tuple[Caller, None]:
-        return self._caller, None
+    async def log_in_call(self, _method: str, _context: object) -> tuple[Caller, Mock]:
+        return self._caller, Mock()
 
     @asynccontextmanager
-    async def session(self, _caller: Caller, _login: None) -> AsyncIterator[None]:
+    async def session(self, _caller: Caller, _login: Mock) -> AsyncIterator[None]:
         yield
 
     async def read(self) -> Any:

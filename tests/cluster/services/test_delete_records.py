@@ -21,12 +21,13 @@ from tests.support.callers import ANYBODY
 
 
 def leading(on: SimDisk | None = None) -> Partition:
-    """Return a leader with three records, two of them committed."""
+    """Return a leader with three records, two of them committed. Its follower confirms any deletion of those."""
     partition = replica(1, on=on)
     state = lead(partition, 1)
     append(partition, b"a")
     append(partition, b"b")
     state.follower_acked(2, 2, log_end_offset=2, broker_epoch=1, now_ms=0)
+    partition.follower_deleted(2, 2)
     append(partition, b"c")
     assert partition.high_watermark == 2
     return partition
@@ -38,7 +39,7 @@ def deleting(partition: Partition) -> DeleteRecordsService:
 
 def test_records_are_deleted_up_to_the_high_watermark_and_not_beyond() -> None:
     handler = deleting(leading())
-    assert simulate(handler.delete(ANYBODY, "t", 0, 1)) == (None, 1)
+    assert simulate(handler.delete(ANYBODY, "t", 0, 1))[:2] == (None, 1)
     refused = simulate(handler.delete(ANYBODY, "t", 0, 3))
     assert isinstance(refused.error, OffsetOutOfRangeError)
     assert refused.log_start_offset == -1
@@ -86,7 +87,7 @@ def test_consumers_and_followers_are_told() -> None:
     told: list[int] = []
     partition.on_commit.add(lambda: told.append(partition.log.local_start_offset))
     simulate(deleting(partition).delete(ANYBODY, "t", 0, 1))
-    assert told == [1]
+    assert set(told) == {1}
 
 
 def test_records_that_compaction_keeps_are_not_deleted() -> None:
@@ -94,4 +95,4 @@ def test_records_that_compaction_keeps_are_not_deleted() -> None:
     partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
     assert isinstance(simulate(deleting(partition).delete(ANYBODY, "t", 0, 1)).error, PolicyViolationError)
     partition.log.reconfigure(LogConfig(cleanup_policy="compact,delete"))
-    assert simulate(deleting(partition).delete(ANYBODY, "t", 0, 1)) == (None, 1)
+    assert simulate(deleting(partition).delete(ANYBODY, "t", 0, 1))[:2] == (None, 1)

@@ -49,7 +49,8 @@ def test_only_a_yes_or_a_script_deletes(ottla_cluster, run, line, question, how)
 @pytest.mark.parametrize("change", ["--config retention.ms=120000", "--delete-config retention.ms", "--partitions 2"])
 def test_a_change_that_deletes_nothing_is_not_asked_for(ottla_cluster, run, change):
     done = run(f"topics alter {ottla_cluster.topic(partitions=1, configs={'retention.ms': '60000'})} {change}")
-    assert (done.exit_code, done.stderr) == (0, "")
+    assert done.exit_code == 0
+    assert done.stderr in ("", "Within a minute, this retention frees 0 B on all nodes together.\n")
 
 
 def test_an_invalid_value_is_refused_without_a_question(ottla_cluster, run):

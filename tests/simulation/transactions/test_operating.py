@@ -16,6 +16,7 @@ from ottla.client.group_survey import survey
 from ottla.client.records import TopicPartition
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.metrics.kafka_names import STRIMZI, families
+from ottla.cluster.metrics.positions import STUCK_S
 from ottla.cluster.node import node_survey
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import PeerGoneError
@@ -200,6 +201,12 @@ async def test_a_group_is_stuck_only_before_a_committed_record() -> None:
             (group,) = (await cluster.leader(TOPIC, 1).survey.collect_facts()).groups
             return {group.lags[0].lag, (await survey(admin, "g", 0)).lag}
 
+        async def is_stuck_later() -> bool:
+            for _ in range(3):
+                await explain(cluster, admin)
+                await asyncio.sleep(STUCK_S)
+            return "stuck" in await explain(cluster, admin)
+
         await producer.send("a")
         await producer.end(commit=True)
         await cluster.until_stable()
@@ -220,12 +227,12 @@ async def test_a_group_is_stuck_only_before_a_committed_record() -> None:
             await producer.end(commit=False)
             await cluster.until_stable()
             assert await lags() == {0}
-            assert "stuck" not in await explain(cluster, admin)
+            assert not await is_stuck_later()
             await producer.send("b")
             await producer.end(commit=True)
             await cluster.until_stable()
             assert await lags() == {9}
-            assert "stuck" in await explain(cluster, admin)
+            assert await is_stuck_later()
             assert await cluster.commit_offset(9, producer) == 0
             assert "transaction" not in await explain(cluster, admin)
             await asyncio.sleep(5)
