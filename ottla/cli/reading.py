@@ -13,7 +13,7 @@ import typer
 
 from ottla.cli.terminal import echo
 from ottla.client.consumer import Consumer
-from ottla.client.errors import ClientError, UnreadableRecordsError
+from ottla.client.errors import ClientError, NoPartitionError, UnreadableRecordsError
 from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets, log_ends, offsets_of
 from ottla.client.offsets import IsolationLevel, OffsetSpec
 from ottla.client.open_transactions import OpenTransactions
@@ -113,15 +113,25 @@ class Reading(NamedTuple):
                 left, now_s = self.max_messages or math.inf, asyncio.get_running_loop().time
                 check_s = now_s() + PARTITIONS_CHECK_S
                 while left and not (ends is not None and await ends.are_reached()):
-                    if now_s() >= check_s and not (self.group or self.partitions or self.exits_at_end):
-                        await _add_new_partitions(consumer, self.topic)
+                    if now_s() >= check_s and self._follows_partitions:
+                        await _assign_present_partitions(consumer, self.topic)
                         check_s = now_s() + PARTITIONS_CHECK_S
                     timeout_s = PARTITIONS_CHECK_S if ends is None else END_POLL_S
-                    polled = await poll_readable(consumer, timeout_s, int(min(left, POLL_RECORDS)), skipped.append)
+                    try:
+                        polled = await poll_readable(consumer, timeout_s, int(min(left, POLL_RECORDS)), skipped.append)
+                    except NoPartitionError:
+                        if not self._follows_partitions:
+                            raise
+                        # The topic was created again, with fewer partitions.
+                        polled, check_s = [], now_s()
                     show(records := list(filter(self.matches, polled)))
                     left -= len(records)
         if skipped and self.exits_at_end:
             raise ClientError(f"the output is not whole: {counted(sum(skipped), 'offset')} could not be read")
+
+    @property
+    def _follows_partitions(self) -> bool:
+        return not (self.group or self.partitions or self.exits_at_end)
 
     async def _begin(self, consumer: Consumer) -> None:
         if self.group:
@@ -139,7 +149,7 @@ def _say(message: str) -> None:
     echo(f"ottla: {message}", err=True)
 
 
-async def _add_new_partitions(consumer: Consumer, topic: str) -> None:
+async def _assign_present_partitions(consumer: Consumer, topic: str) -> None:
     # The next check tries again. If the error lasts, it stops the reading, too, which reports it.
     with suppress(ClientError):
         consumer.assign(await consumer.partitions_of(topic), start="earliest")

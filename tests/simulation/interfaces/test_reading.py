@@ -291,4 +291,7 @@ async def test_a_program_gets_every_record_that_is_due_or_is_told(name, event, m
         # Time for records that must not come.
         await asyncio.sleep(2)
         program.check()
+        if name == "consume":
+            # It has not named its partitions, so it follows those of the topic.
+            assert not [message for message in stage.told if "there is no partition" in message]
         running.cancel()
