@@ -87,6 +87,8 @@ class SdkLogs:
         self._view = ClusterView(bootstrap)
         self.config = self._view.config
         self.producer = self._new_producer()
+        self._can_send = False
+        self._starting = asyncio.Lock()
         self._consumer = self._new_consumer()
         self._readers: dict[TopicPartition, SdkLogReader] = {}
         self._has_readers = asyncio.Event()
@@ -105,19 +107,30 @@ class SdkLogs:
         consumer = Consumer(self._bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES, resolve_claim_checks=False)
         return consumer.with_placeholders()
 
-    async def open(self) -> None:
-        """Connect. May be called again after it has raised an error."""
-        # This fails sooner than a client that starts.
+    async def connect(self) -> None:
+        """Connect for all but `follow`. Only `send` then needs the right to write. Raises NoBrokerError."""
         await self._view.refresh([])
-        self.producer, self._consumer = self._new_producer(), self._new_consumer()
-        await self.producer.start()
+
+    async def open(self) -> None:
+        """Connect, and start the producer and the consumer. May be called again after it has raised an error."""
+        # This fails sooner than a client that starts.
+        await self.connect()
+        self._consumer = self._new_consumer()
+        await self._start_producer()
         try:
             await self._consumer.start()
         except BaseException:
+            self._can_send = False
             await self.producer.stop()
             raise
         # No task group: the task outlives this call, and gives its errors to the readers. `close` awaits it.
         self._task = asyncio.get_running_loop().create_task(self._follow())
+
+    async def _start_producer(self) -> None:
+        async with self._starting:
+            if not self._can_send:
+                self.producer = await self._new_producer().start()
+                self._can_send = True
 
     async def close(self) -> None:
         """Deliver pending records, and disconnect."""
@@ -126,6 +139,7 @@ class SdkLogs:
                 self._task.cancel()
                 await wait_for_futures([self._task])
                 await self._consumer.stop()
+            if self._can_send:
                 await self.producer.stop()
             if self._compressing is not None:
                 await self._compressing.stop()
@@ -134,6 +148,8 @@ class SdkLogs:
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
         """Queue a record for a partition; the result is its offset."""
+        if not self._can_send:
+            await self._start_producer()
         try:
             return await _send(self.producer, topic, partition, record)
         except RecordTooLargeError:

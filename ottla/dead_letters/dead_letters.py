@@ -28,7 +28,7 @@ class DeadLetters:
 
     async def __aenter__(self) -> OpenDeadLetters:
         """Connect to the cluster. Raises NoBrokerError."""
-        await self._logs.open()
+        await self._logs.connect()
         return OpenDeadLetters(self._logs, self._group)
 
     async def __aexit__(self, *_: object) -> None:

@@ -166,7 +166,6 @@ async def pending_retries(group: str, bootstrap: BootstrapOrConfig) -> AsyncIter
     """Connect to a cluster, and return the group's waiting records. Raises NoBrokerError."""
     async with Admin(bootstrap) as admin:
         logs = SdkLogs(bootstrap, admin)
-        await logs.open()
         try:
             yield PendingRetries(logs, group, {topic.name: len(topic.partitions) for topic in await admin.topics()})
         finally:
