@@ -10,6 +10,7 @@ import typer
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.terminal import echo
 from ottla.client.admin import Admin
+from ottla.common.wording import named_nodes
 from ottla.errors import OttlaError
 from ottla.v1 import admin_pb2
 
@@ -187,6 +188,7 @@ def raise_level(
     lost = runner.ask_admin(bootstrap, lambda admin: lost_rights(admin, level))
     facts = {"lost_rights": [each._asdict() for each in lost]}
     if dry_run:
+        _check_level(runner.ask_admin(bootstrap, lambda admin: admin.describe_cluster()), level)
         reports.report(json, facts, *(report_lines(lost) or ["no principal would lose a right"]))
         return
     for line in report_lines(lost):
@@ -195,6 +197,17 @@ def raise_level(
         exits.confirm(f"Raise the metadata level to {level}?", "nothing was changed")
     reached = runner.ask_admin(bootstrap, lambda admin: admin.update_metadata_level(level))
     reports.report(json, {"metadata_level": reached, **facts}, f"the metadata level is now {reached}")
+
+
+def _check_level(cluster: admin_pb2.DescribeClusterResponse, level: int) -> None:
+    """Exit if the controller would refuse. It cannot be asked: an older one would ignore "only validate", and raise."""
+    if level < cluster.metadata_level:
+        exits.fail(f"the metadata level {cluster.metadata_level} cannot be lowered to {level}")
+    behind = [broker.node_id for broker in cluster.brokers if broker.max_metadata_level < level]
+    if behind and level > cluster.metadata_level:
+        exits.fail(
+            f"{named_nodes(behind, 'does', 'do')} not support the metadata level {level}: upgrade all nodes first"
+        )
 
 
 @quorum_app.command(name="describe")
