@@ -26,7 +26,7 @@ ATTEMPT_S = 15.0
 DELIVERY_S = 5.0
 PAUSE_S = 0.3
 MAX_NAMES_SHOWN = 3
-DAMAGE_MAX = 10
+DAMAGE_MAX = COMMANDS_MAX = 10
 NO_CONTROLLER = (
     "there is no controller, so all reads and writes fail (too few voters are up: start those that `ottla quorum "
     "describe` lists)"
@@ -105,7 +105,7 @@ class _CheckAttempt:
                     problems += [loss.description for loss in backup.losses[:DAMAGE_MAX]] or backup.problems
                 warnings += _store_only(backup)
             warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
-            warnings += _single_replicas(cluster.brokers, topics)
+            warnings += _single_replicas(cluster.brokers, topics) + _low_minimums(topics)
             limits = sorted({reason for response in responses for reason in response.reached_share_limits})
             warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
             warnings += sorted({warning for response in responses for warning in response.share_warnings})
@@ -152,8 +152,31 @@ def _single_replicas(brokers: Sequence[pb.Broker], topics: Sequence[pb.Topic]) -
     if any(len(each.replicas) not in (1, 3) for each in partitions):
         one = command_line("ottla topics reassign {} --replication-factor {} --wait", single[0], "3")
         reassign = f"for each topic `{one}`, and then"
-    minimum = command_line("ottla topics alter {} --config {}", single[0], "min.insync.replicas=2")
-    return [f"one lost disk would lose records of {_name_list(single)}, with one replica: run {reassign} `{minimum}`"]
+    # Nobody thinks of the internal ones as their topics, so each gets its command.
+    internal = [each.name for each in topics if each.internal and each.min_insync_replicas == 1 and each.name in single]
+    minimums = _raise_minimums(list(dict.fromkeys([single[0], *internal])))
+    return [f"one lost disk would lose records of {_name_list(single)}, with one replica: run {reassign} {minimums}"]
+
+
+def _low_minimums(topics: Sequence[pb.Topic]) -> list[str]:
+    """Warn of the internal topics that have three replicas now, and still the minimum of a cluster of one."""
+    low = [
+        topic.name
+        for topic in topics
+        if topic.internal
+        and topic.configs.get("min.insync.replicas") == "1"
+        and all(len(partition.replicas) >= 3 for partition in topic.partitions)
+    ]
+    if not low:
+        return []
+    return [f"a single replica may acknowledge the records of {_name_list(low)}: run {_raise_minimums(low)}"]
+
+
+def _raise_minimums(topics: Sequence[str]) -> str:
+    return ", ".join(
+        f"`{command_line('ottla topics alter {} --config {}', topic, 'min.insync.replicas=2')}`"
+        for topic in topics[:COMMANDS_MAX]
+    )
 
 
 def _store_only(backup: pb.DescribeBackupResponse) -> list[str]:

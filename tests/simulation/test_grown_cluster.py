@@ -1,5 +1,7 @@
 """A cluster that grows from one node to three replicates new topics, and says how to replicate the old ones."""
 
+import re
+
 import pytest
 
 import ottla
@@ -20,7 +22,13 @@ async def replication(admin):
     }
 
 
-async def test_new_topics_get_three_replicas_and_a_check_names_the_old_ones():
+async def raise_minimums(admin, warning):
+    for topic in re.findall(r"`ottla topics alter (\S+) --config min.insync.replicas=2`", warning):
+        await admin.alter_topic_configs(topic, set_={"min.insync.replicas": "2"})
+
+
+@pytest.mark.parametrize("stops_halfway", [False, True])
+async def test_new_topics_get_three_replicas_and_a_check_names_the_old_ones(stops_halfway):
     cluster = SimCluster(1)
     cluster.static["offsets.topic.num.partitions"] = "1"
     first, *others = cluster.nodes
@@ -48,8 +56,10 @@ async def test_new_topics_get_three_replicas_and_a_check_names_the_old_ones():
             assert "reassign old --replication-factor 3" in (await check_cluster(bootstrap, 10)).warnings[0]
 
             assert await execute_rebalance(admin, await plan_moves(admin, "", (), 3), None) == []
-            for topic in found:
-                await admin.alter_topic_configs(topic, set_={"min.insync.replicas": "2"})
+            if stops_halfway:
+                await admin.alter_topic_configs("old", set_={"min.insync.replicas": "2"})
+                (warning,) = (await check_cluster(bootstrap, 10)).warnings
+            await raise_minimums(admin, warning)
             assert set((await replication(admin)).values()) == {(3, 2)}
             assert (await check_cluster(bootstrap, 10)).warnings == []
     finally:

@@ -185,6 +185,8 @@ def _fewer_and_more_nodes(run: Operator, cluster: LocalCluster) -> None:
     run("quorum add 4")
     run("topics reassign --replication-factor 3 --wait")
     run.waits()
+    run("topics alter orders --config min.insync.replicas=2")
+    run("topics alter __consumer_offsets --config min.insync.replicas=2")
     assert "replicas to copy" in run("cluster rebalance --dry-run")
     assert "replicas to copy" in run("cluster rebalance --throttle 50000000")
     assert '"copied_replicas": 0' in run("cluster rebalance --json")
