@@ -63,7 +63,7 @@ def expected_error(name, fault):
     """Return what the program must be told. All other cells must succeed."""
     if name.endswith("without-id"):
         return "may have stored its records: set request_id"
-    return "disk|in-sync replica" if fault == "disks-full-for-long" else None
+    return "disk is full on nodes? [0-9]" if fault == "disks-full-for-long" else None
 
 
 async def failure_of(work):
