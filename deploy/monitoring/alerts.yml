@@ -92,7 +92,8 @@ groups:
             {{ with printf "sort_desc(ottla_topic_without_retention_bytes{instance=%q})" $labels.instance | query }}The
             largest topics without a retention:{{ range . }} {{ .Labels.topic }} ({{ humanize1024 .Value }}B){{ end }}.
             `ottla topics alter {{ . | first | label "topic" }} --config retention.ms=604800000` deletes records after seven
-            days.{{ else }}Enlarge the volume, or shorten the retention of large topics.{{ end }}
+            days. For a queue, `ottla topics trim TOPIC --finished` and `retention.finished.ms` delete only finished
+            jobs.{{ else }}Enlarge the volume, or shorten the retention of large topics.{{ end }}
 
       - alert: OttlaBrokerIsDegraded
         expr: max by (broker, reason) (ottla_broker_degraded) > 0

@@ -163,3 +163,4 @@ tests:
               description: >-
                 The largest topics without a retention: clicks (6kiB) orders (1kiB).
                 `ottla topics alter clicks --config retention.ms=604800000` deletes records after seven days.
+                For a queue, `ottla topics trim TOPIC --finished` and `retention.finished.ms` delete only finished jobs.
