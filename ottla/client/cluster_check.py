@@ -18,6 +18,7 @@ from ottla.common.commands import command_line
 from ottla.common.wording import counted, named_nodes
 from ottla.common.writable import is_writable
 from ottla.errors import ErrorCode, OttlaError
+from ottla.retries import topic_names
 from ottla.v1 import admin_pb2 as pb
 
 TOPIC = "__ottla_check"
@@ -190,9 +191,9 @@ def _store_only(backup: pb.DescribeBackupResponse) -> list[str]:
     return [warning]
 
 
-def _internal_last(topic: str) -> tuple[bool, str]:
-    """Sort key. The first topic is the example in a command, and internal topics cannot be restored."""
-    return topic.startswith("__"), topic
+def _internal_last(topic: str) -> tuple[bool, bool, str]:
+    """Sort key: the users' topics, the groups' own, and internal ones. The first is the example in a command."""
+    return topic.startswith("__"), topic.endswith(topic_names.SUFFIXES), topic
 
 
 def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> list[str]:

@@ -44,6 +44,15 @@ def test_a_duration_is_validated(ottla: Ottla) -> None:
     assert ottla("cluster check --wait soon").code == 2
 
 
+def test_the_users_topics_are_named_first() -> None:
+    cluster = pb.DescribeClusterResponse(controller_id=1, brokers=[pb.Broker(node_id=1, disk_full=True)])
+    partitions = [pb.Partition(leader_id=1, replicas=[1], isr=[1])]
+    topics = [
+        pb.Topic(name=name, partitions=partitions, min_insync_replicas=1) for name in ("__a", "g.dead-letters", "t")
+    ]
+    assert "fail in t-0, g.dead-letters-0" in missing(cluster, topics)[0]
+
+
 def test_all_problems_are_listed_by_severity() -> None:
     brokers = [pb.Broker(node_id=1, clock_off_ms=-90_000), pb.Broker(node_id=2, fenced=True, disk_full=True)]
     partitions = [
