@@ -6,6 +6,7 @@ from itertools import batched
 import grpc.aio
 import pytest
 
+import ottla
 from ottla.cluster.replication.disk_guard import POLL_MAX_S, RESERVE_BYTES
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.simulator.channels import SimChannels
@@ -17,8 +18,9 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tests.simulation.brokers import TOPIC
+from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.queues import GROUP, job_queue, jobs, now_s
+from tests.simulation.messages.test_finished_jobs import admin_of, trim_finished
 from tests.simulation.replicated_topic import replicated_topic
 from tests.support.callers import ANYBODY
 
@@ -62,6 +64,29 @@ async def test_jobs_are_finished_although_their_copies_find_no_room(backlog: str
             await queue.ack(done)
             assert now_s() - began_s < 1
             unfinished.difference_update(jobs(done))
+
+
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("backlog", ["failed once", "behind one key"])
+async def test_handlers_finish_their_jobs_although_the_copies_find_no_room(backlog: str) -> None:
+    async with job_queue() as queue, admin_of(queue.cluster) as admin:
+        unfinished, failed = {f"{number:04}" + 10_000 * "x" for number in range(600)}, set()
+        for part in batched(sorted(unfinished), 50, strict=True):
+            await queue.publish(*part, key="busy" if backlog == "behind one key" else None)
+        await leave_free(queue.cluster, RESERVE_BYTES - 1)
+        app, first = ottla.App(GROUP, bootstrap=connect_clients(queue.cluster)), min(unfinished)
+
+        @app.listen(TOPIC)
+        async def handle(job: str) -> None:
+            if job not in failed and (backlog == "failed once" or job == first):
+                failed.add(job)
+                raise ottla.RetryLater("10s")
+            unfinished.remove(job)
+
+        async with app:
+            await asyncio.sleep(60)
+        assert not unfinished
+        assert (await trim_finished(admin))[0][0] == 600
 
 
 async def test_commits_continue_because_their_log_is_compacted() -> None:
