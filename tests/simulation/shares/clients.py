@@ -147,6 +147,7 @@ async def share_cluster(
     cluster.channels, cluster.connections = SimChannels(cluster), []
     cluster.static |= {
         "cluster.defaults": defaults,
+        "default.replication.factor": "3",
         "min.insync.replicas": "2",
         "offsets.topic.num.partitions": "1",
         "transaction.state.log.num.partitions": "1",
