@@ -1,6 +1,6 @@
 """`ottla topics trim`: deletes old records of a topic."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated
 
 import typer
@@ -65,9 +65,11 @@ def trim(
         exits.confirm(question, "nothing was deleted")
 
     async def work(admin: Admin) -> tuple[list[pb.RecordsDeleted], list[str]]:
+        # Afterwards, the figures would include for a moment the retries that are only in memory, and so deleted.
+        retries = await waiting_retries(admin, topic, partition or None)
         results = await trim_topic(admin, topic, partition or [], before_offset=before_offset, before_ms=before_ms)
         trimmed = [result.partition for result in results if not result.HasField("error")]
-        return results, await _remaining_jobs(admin, topic, trimmed) if trimmed else []
+        return results, await _remaining_jobs(admin, topic, trimmed, retries) if trimmed else []
 
     results, remaining = runner.ask_admin(bootstrap, work)
     _report([result for result in results if not result.HasField("error")], remaining, json=json)
@@ -100,12 +102,15 @@ def _report(results: Sequence[pb.RecordsDeleted], remaining: Sequence[str], *, j
         echo(line, err=True)
 
 
-async def _remaining_jobs(admin: Admin, topic: str, partitions: Sequence[int]) -> list[str]:
+async def _remaining_jobs(
+    admin: Admin, topic: str, partitions: Sequence[int], retries: Mapping[str, int | None]
+) -> list[str]:
     """Say which jobs are stored elsewhere, so that they still run."""
     lines = []
-    for group, count in (await waiting_retries(admin, topic, partitions)).items():
-        retries = "an unknown number of retries" if count is None else counted(count, "retry", "retries")
-        lines.append(f"Group {group!r} keeps {retries}: see `{command_line('ottla retries list {}', group)}`.")
+    for group, count in retries.items():
+        jobs = "an unknown number of jobs" if count is None else counted(count, "job")
+        command = command_line("ottla retries list {}", group)
+        lines.append(f"Group {group!r} keeps {jobs} in its retry log: `{command}` shows those that have failed.")
     if (delayed := await waiting_delays(admin, topic, partitions)) is None:
         lines.append("Delayed records that are not due yet stay. Their number is unknown.")
     elif delayed:

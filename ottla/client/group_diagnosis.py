@@ -408,7 +408,13 @@ def _plain(group: GroupDescription) -> str:
     if not group.partitions:
         members = counted(len(group.members), "member")
         return f"{members}, but no partition: the subscribed topics do not exist or have no partitions."
-    return f"The group is consuming: {_waits(group)}."
+    sentence = f"The group is consuming: {_waits(group)}."
+    if group.queue is not None and (moved := (group.queue.figures.ready or 0) - group.lag) > 0:
+        sentence += (
+            f" Of the ready ones, the retry log has at least {moved:,}, which are no lag: they are due again, or wait "
+            "for an earlier job of their key."
+        )
+    return sentence
 
 
 def _state_age(group: GroupDescription) -> str:

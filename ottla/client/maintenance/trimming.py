@@ -41,10 +41,10 @@ async def _first_offsets_to_keep(admin: Admin, topic: str, partitions: Sequence[
     }
 
 
-async def waiting_retries(admin: Admin, topic: str, partitions: Sequence[int]) -> dict[str, int | None]:
+async def waiting_retries(admin: Admin, topic: str, partitions: Sequence[int] | None) -> dict[str, int | None]:
     """Return how many copies of a topic's jobs wait in the retry log of each group; None if that is not known.
 
-    Groups without any are left out, and so are those that the caller may not see.
+    No `partitions` stands for all. Groups without any are left out, and so are those that the caller may not see.
     """
     names = {each.name for each in await admin.topics()}
     groups = [each.group_id for each in await admin.groups() if topic_names.retry_log(each.group_id, topic) in names]
@@ -52,7 +52,8 @@ async def waiting_retries(admin: Admin, topic: str, partitions: Sequence[int]) -
     for group in groups:
         with suppress(ClientError):
             described = (await admin.describe_queue(group)).partitions
-            counts = [_in_retry_log(each) for each in described if each.topic == topic and each.partition in partitions]
+            chosen = (each for each in described if partitions is None or each.partition in partitions)
+            counts = [_in_retry_log(each) for each in chosen if each.topic == topic]
             waiting[group] = None if None in counts else sum(filter(None, counts))
     return {group: count for group, count in waiting.items() if count != 0}
 

@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 from typing import Any, cast
 
+import grpc
 import pytest
 from typer.testing import CliRunner
 
@@ -13,6 +14,8 @@ from ottla.cli.main.program import app
 from ottla.client.maintenance import trimming
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.local.cluster import LocalCluster
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1 import messaging_pb2_grpc
 from tests.ottla.cli.conftest import Ottla
 from tests.support.timeouts import LIMIT_S
 
@@ -87,6 +90,20 @@ def test_old_records_are_deleted_and_the_topic_stays(ottla: Ottla) -> None:
     ottla("topics trim trimmed --offset latest")
     assert ottla("consume trimmed --from-beginning -e").out == ""
     assert ottla("topics trim trimmed").code == 2
+
+
+def test_a_trim_counts_only_the_retries_that_it_leaves(ottla: Ottla, cluster: LocalCluster) -> None:
+    ottla("topics create retried --partitions 1")
+    ottla("produce retried", stdin="long\nshort\ndone\n")
+    with grpc.insecure_channel(cluster.bootstrap.split(",")[0]) as channel:
+        stub, ids = messaging_pb2_grpc.MessagingServiceStub(channel), []
+        while len(ids) < 3:
+            request = pb.PullRequest(group="retrying", topics=["retried"], max_records=3, ack_deadline_ms=600_000)
+            ids += (job.ack_id for job in stub.Pull(request, timeout=LIMIT_S).records)
+        nacks = [pb.Nack(ack_id=ids[0], delay_ms=3_600_000), pb.Nack(ack_id=ids[1], delay_ms=4900)]
+        # The acknowledgement is answered when the nacks are written, too.
+        stub.Acknowledge(pb.AcknowledgeRequest(group="retrying", nack=nacks, ack=ids[2:]), timeout=LIMIT_S)
+    assert "keeps 1 job in its retry log" in ottla("topics trim retried --offset latest").err
 
 
 def test_a_trim_of_finished_records_says_what_it_frees_and_keeps(ottla: Ottla) -> None:

@@ -114,6 +114,7 @@ def _retention(run: Operator) -> None:
     assert "keeps all records" not in run("topics create clicks --config retention.ms=604800000")
     run("topics alter clicks --config retention.bytes=10737418240")
     run("topics trim", "clicks --offset latest --yes")
+    run("topics alter orders --partitions 12", orders="clicks")
     run("topics trim jobs --finished", jobs="clicks")
     run("topics alter jobs --config retention.finished.ms=3600000", jobs="clicks")
     run("cluster check --wait 2m")

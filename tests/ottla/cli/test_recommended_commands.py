@@ -87,6 +87,7 @@ COMMANDS = {
     "ottla topics alter {} --config retention.ms=604800000": (
         "ottla topics alter orders --config retention.ms=604800000"
     ),
+    "ottla topics trim TOPIC --finished": "ottla topics trim jobs --finished",
     "ottla topics trim {} --finished": "ottla topics trim jobs --finished",
     "ottla topics alter {} --config retention.finished.ms=3600000": (
         "ottla topics alter jobs --config retention.finished.ms=3600000"

@@ -506,3 +506,14 @@ async def test_a_limit_that_holds_jobs_back_is_named_while_it_does():
             line.say(pb.ConsumeRequest(ack=slow))
             await asyncio.sleep(2)
             assert "limit" not in str(diagnose(await views.described()))
+
+
+async def test_the_backlog_of_a_busy_key_stays_ready_in_the_retry_log():
+    async with watched() as (queue, views):
+        for _ in range(11):
+            await queue.publish(*["x" * 100_000] * 9, key="busy")
+        await queue.publish("other")
+        await queue.pull(max_records=1, ack_deadline_ms=LONG_MS)
+        await queue.ack(await queue.pull(max_records=1))
+        assert await views.counts() == (98, 1, 0, 0)
+        assert "the retry log has at least 98, which are no lag" in diagnose(await views.described())[0]
