@@ -107,9 +107,11 @@ class SdkLogs:
         consumer = Consumer(self._bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES, resolve_claim_checks=False)
         return consumer.with_placeholders()
 
-    async def connect(self) -> None:
-        """Connect for all but `follow`. Only `send` then needs the right to write. Raises NoBrokerError."""
+    async def connect(self, *, will_write: bool = False) -> None:
+        """Connect for all but `follow`. Only `send` and `will_write` need the right to write. Raises NoBrokerError."""
         await self._view.refresh([])
+        if will_write:
+            await self._start_producer()
 
     async def open(self) -> None:
         """Connect, and start the producer and the consumer. May be called again after it has raised an error."""

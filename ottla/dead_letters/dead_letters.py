@@ -19,16 +19,18 @@ class DeadLetters:
         group: The consumer group of the app.
         bootstrap: The gRPC addresses of some nodes, as "host:port,host:port" or a list, or a `ClientConfig`. None uses
             `OTTLA_BOOTSTRAP`, the file in `OTTLA_CLIENT_CONFIG`, or a local cluster.
+        will_write: Fail at once without the right to write, instead of at the first change.
     """
 
-    def __init__(self, group: str, *, bootstrap: BootstrapOrConfig = None) -> None:
+    def __init__(self, group: str, *, bootstrap: BootstrapOrConfig = None, will_write: bool = False) -> None:
         self._group = group
+        self._will_write = will_write
         self._admin = Admin(bootstrap)
         self._logs = SdkLogs(bootstrap, self._admin)
 
     async def __aenter__(self) -> OpenDeadLetters:
         """Connect to the cluster. Raises NoBrokerError."""
-        await self._logs.connect()
+        await self._logs.connect(will_write=self._will_write)
         return OpenDeadLetters(self._logs, self._group)
 
     async def __aexit__(self, *_: object) -> None:

@@ -162,11 +162,14 @@ class PendingRetries:
 
 
 @asynccontextmanager
-async def pending_retries(group: str, bootstrap: BootstrapOrConfig) -> AsyncIterator[PendingRetries]:
+async def pending_retries(
+    group: str, bootstrap: BootstrapOrConfig, *, will_write: bool = False
+) -> AsyncIterator[PendingRetries]:
     """Connect to a cluster, and return the group's waiting records. Raises NoBrokerError."""
     async with Admin(bootstrap) as admin:
         logs = SdkLogs(bootstrap, admin)
         try:
+            await logs.connect(will_write=will_write)
             yield PendingRetries(logs, group, {topic.name: len(topic.partitions) for topic in await admin.topics()})
         finally:
             await logs.close()

@@ -123,7 +123,7 @@ class DeadLetterOperations:
                 f"without masking; use `{command_line('ottla dead-letters edit {} {}', request.group, request.number)}`"
             )
         value = DeadLetterViewer(self._viewer, request.group).encode_value(entry, request.value)
-        async with DeadLetters(request.group, bootstrap=self._bootstrap) as dead_letters:
+        async with DeadLetters(request.group, bootstrap=self._bootstrap, will_write=True) as dead_letters:
             await dead_letters.edit(request.number, value)
         return ChangeResult()
 
@@ -139,7 +139,7 @@ class DeadLetterOperations:
 
     async def _decide(self, selection: DeadLetterSelection, *, is_redrive: bool) -> AsyncGenerator[DecisionProgress]:
         """Read the whole topic: a summary may lack the oldest dead letters, which must be redriven first."""
-        async with DeadLetters(selection.group, bootstrap=self._bootstrap) as dead_letters:
+        async with DeadLetters(selection.group, bootstrap=self._bootstrap, will_write=True) as dead_letters:
             numbers = None if selection.numbers is None else set(selection.numbers)
             chosen = [
                 entry

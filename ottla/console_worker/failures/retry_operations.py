@@ -176,7 +176,7 @@ class RetryOperations:
     @route("POST", "/groups/{group}/retries/retry-now")
     async def retry_now(self, _caller: Caller, request: RetrySelection) -> ChangeResult:
         """Retry records at once instead of when they are due. This takes effect while the group's app runs."""
-        async with pending_retries(request.group, self._bootstrap) as retries:
+        async with pending_retries(request.group, self._bootstrap, will_write=True) as retries:
             chosen = self._select(await retries.find(), request)
             await retries.retry_now(chosen)
         return ChangeResult(len(chosen))
@@ -184,7 +184,7 @@ class RetryOperations:
     @route("POST", "/groups/{group}/retries/give-up")
     async def give_up_retries(self, _caller: Caller, request: RetrySelection) -> ChangeResult:
         """Make records dead letters without further attempts. This takes effect while the group's app runs."""
-        async with pending_retries(request.group, self._bootstrap) as retries:
+        async with pending_retries(request.group, self._bootstrap, will_write=True) as retries:
             chosen = self._select(await retries.find(), request)
             await retries.give_up(chosen)
         return ChangeResult(len(chosen))

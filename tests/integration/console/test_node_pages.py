@@ -36,18 +36,21 @@ def ottla(cluster, *words):
     return done.stdout + done.stderr
 
 
-def change_setting(page, name, text, hint):
+def change_setting(page, name, text, hint, confirm=""):
     page.get_by_role("button", name=f"Change {name}", exact=True).click()
     page.get_by_label("Value").fill(text)
     expect(page.get_by_role("dialog")).to_contain_text(hint)
     page.get_by_role("button", name="Save").click()
+    if confirm:
+        page.get_by_label("to confirm").fill(confirm)
+        page.get_by_label("to confirm").press("Enter")
     expect(page.get_by_role("dialog")).to_have_count(0)
 
 
 def test_settings_show_the_value_that_is_in_force(cluster, tab):
     ask_api(cluster.nodes[0], "/topics", {"topic": "strict", "partitions": 1})
     tab.visit(cluster.nodes[0].http, "/topics/strict/settings")
-    change_setting(tab.page, "retention.ms", "7 days", "= 604800000")
+    change_setting(tab.page, "retention.ms", "7 days", "= 604800000", confirm="strict")
     change_setting(tab.page, "min.insync.replicas", "5", "3 is in force")
     expect(tab.page.get_by_role("table", name="Settings")).to_contain_text("604800000")
     expect(tab.page.get_by_role("table", name="Settings")).to_contain_text("3 is in force, because the topic has 3")

@@ -86,7 +86,7 @@ def test_records_are_shown_edited_produced_and_resent(node, tab):
     button(tab, "Produce").click()
     dialog.get_by_role("textbox", name="Value").fill('{"totl": 8}')
     dialog.get_by_role("button", name="Produce").click()
-    expect(dialog.get_by_role("alert")).to_contain_text('no field named "totl"')
+    expect(dialog.get_by_role("alert")).to_contain_text("has no field totl")
     dialog.get_by_role("textbox", name="Value").fill('{"total": 8}')
     dialog.get_by_role("button", name="Produce").click()
     expect(panel).to_contain_text('"total": 8')
