@@ -429,18 +429,18 @@ def only_the_start_offset_of_a_share_group_is_stored(patch: pytest.MonkeyPatch) 
 
 @found_by(SHARES, "overlapping-locks")
 def locks_expire_early(patch: pytest.MonkeyPatch) -> None:
-    wrap(patch, SharePartition, "expire_locks", lambda original, records, now_ms: original(records, now_ms + 1500))
+    wrap(patch, SharePartition, "expire", lambda original, records, now_ms: original(records, now_ms + 1500))
 
 
 @found_by(SHARES, "skipped-record")
 def the_first_delivery_is_the_last(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(SharePartition, "is_last_delivery", lambda *_: True)
+    patch.setattr(SharePartition, "_is_last_delivery", lambda *_: True)
 
 
 @found_by(SHARES, "stuck-record")
 def released_records_stay_locked(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
-        SharePartition, "_release", lambda records, locked: records._put(locked._replace(deadline_ms=1 << 50))
+        SharePartition, "_release", lambda records, locked, *_: records._put(locked._replace(deadline_ms=1 << 50))
     )
 
 
