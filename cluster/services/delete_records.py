@@ -19,6 +19,7 @@ from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
+from ottla.cluster.services.offsets import not_known_yet
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.callbacks import Callbacks
@@ -177,12 +178,15 @@ class DeleteRecordsService:
 
 
 def _checked_start(partition: Partition, before_offset: int) -> int:
-    """Return where the log is to start. Raises PolicyViolationError, OffsetOutOfRangeError."""
+    """Return where the log is to start. Raises PolicyViolationError, OffsetOutOfRangeError, OffsetNotAvailableError."""
     if not partition.log.config.deletes:
         raise PolicyViolationError(
             f"records of {partition.topic} cannot be deleted: its cleanup.policy does not include delete; add it first"
         )
     high_watermark = partition.high_watermark
+    # A deletion up to the high watermark does not wait: on full disks, that may not advance until space is free.
+    if high_watermark < min(before_offset, partition.leader().epoch_start_offset):
+        raise not_known_yet(partition)
     start_offset = high_watermark if before_offset == -1 else before_offset
     if not 0 <= start_offset <= high_watermark:
         raise OffsetOutOfRangeError(

@@ -80,7 +80,7 @@ class OffsetService:
                 return OffsetFound(None, remote.end_offset - 1 if remote.chains else -1, -1, remote.last_epoch)
             is_uncertain = end_offset < state.epoch_start_offset
             if is_uncertain and spec is not OffsetQuery.TIMESTAMP:
-                raise _not_known_yet(partition)
+                raise not_known_yet(partition)
             if isolation is not Isolation.READ_UNCOMMITTED:
                 # Damage holds the last stable offset back, which would look like the end of the log.
                 partition.log.state.require_complete()
@@ -91,7 +91,7 @@ class OffsetService:
             # A new leader may have other records at these offsets by now.
             self._find(caller, "ListOffsets", topic, index).leader_in(epoch)
             if is_uncertain and record is None:
-                raise _not_known_yet(partition)
+                raise not_known_yet(partition)
         except OttlaError as error:
             return OffsetFound(error)
         return OffsetFound(None, *record) if record is not None else OffsetFound(None, leader_epoch=epoch)
@@ -119,7 +119,7 @@ def _rank(record: TimestampedOffset, timestamp_ms: int | None) -> tuple[int, int
     return -record.timestamp_ms if timestamp_ms is None else 0, record.offset
 
 
-def _not_known_yet(partition: Partition) -> OffsetNotAvailableError:
+def not_known_yet(partition: Partition) -> OffsetNotAvailableError:
     """Return the error of a leader whose high watermark may be lower than that of its predecessor (KIP-207)."""
     return OffsetNotAvailableError(
         f"the leader of {partition.name} has just been elected and does not know yet how much of it is committed: "

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.errors import InternalTopicError, NotLeaderOrFollowerError
+from ottla.cluster.errors import InternalTopicError, NotLeaderOrFollowerError, OffsetNotAvailableError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.delete_records import DeleteRecordsService, RecordDeletion
 from ottla.kraft.metadata.errors import PolicyViolationError
@@ -96,3 +96,11 @@ def test_records_that_compaction_keeps_are_not_deleted() -> None:
     assert isinstance(simulate(deleting(partition).delete(ANYBODY, "t", 0, 1)).error, PolicyViolationError)
     partition.log.reconfigure(LogConfig(cleanup_policy="compact,delete"))
     assert simulate(deleting(partition).delete(ANYBODY, "t", 0, 1))[:2] == (None, 1)
+
+
+def test_a_new_leader_does_not_call_an_offset_out_of_range_that_may_be_committed() -> None:
+    partition = leading()
+    lead(partition, 2)
+    refused = simulate(deleting(partition).delete(ANYBODY, "t", 0, 3))
+    assert isinstance(refused.error, OffsetNotAvailableError)
+    assert partition.log.local_start_offset == 0
