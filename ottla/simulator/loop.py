@@ -14,6 +14,7 @@ from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
 from typing import Any
 
+from ottla.client.randomness import SEEDS
 from ottla.common.clock import IS_SIMULATED
 from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.test_cluster.pausable_loop import PausableCallbacks
@@ -187,6 +188,7 @@ def simulate[T](work: Coroutine[Any, Any, T]) -> T:
     loop, context = SimLoop(), copy_context()
     context.run(IS_SIMULATED.set, True)
     context.run(INTERLEAVING.set, Interleaving(random.Random(0)))
+    context.run(SEEDS.set, random.Random(0))
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         try:
             result = runner.run(work, context=context)
