@@ -86,7 +86,7 @@ from ottla.retries.core.process_calls import PartitionCalls
 from ottla.retries.core.record_moves import RecordMoves
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord
-from ottla.retries.core.retry_log_state import RecordLocation, RetryingRecord, RetryLogState
+from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 from ottla.retries.core.retry_summary import RetrySummary
 from ottla.retries.core.source_progress import SourceProgress
 
@@ -639,8 +639,8 @@ class RetryEngine:
         """The numbers of dead letters that were redriven; the caller may remove those whose decision is written."""
         return self._moves.redriven_dead_letters
 
-    def in_retry_log(self) -> Iterator[RetryingRecord]:
-        """Return the records that wait in the retry log, in its order, each as it is when it is asked for."""
+    def in_retry_log(self) -> Iterator[PendingRecord]:
+        """Return the records that have a copy or a redrive in the retry log, in its order, unless they finish first."""
         return self._records.in_retry_log()
 
     def attempt_marks(self) -> Iterator[RetryLogRecord]:

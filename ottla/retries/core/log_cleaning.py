@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from ottla.retries.core.attempts import NOT_YET
 from ottla.retries.core.engine import RetryEngine
+from ottla.retries.core.key_queue import PendingRecord
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
 from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RecordLocation
@@ -31,21 +32,34 @@ def rewriting_steps(engine: RetryEngine) -> Iterator[list[RewrittenRecord]]:
 
     No action may be written within a step. If a user redrives dead letters before the end, the old records must stay.
     """
-    for waiting in engine.in_retry_log():
-        facts = waiting.offset, waiting.dead_letter, waiting.tries
-        if waiting.place.among_dead_letters:
-            back = Redrive((RedrivenRecord(waiting.offset, waiting.dead_letter, waiting.place.at),))
-            yield [
-                RewrittenRecord(waiting.key, RetryLogRecord(RetryRecordType.REDRIVE), back.value()),
-                RewrittenRecord(waiting.key, attempt_mark(RetryRecordType.ATTEMPT, *facts)),
-            ]
-        else:
-            mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, *facts)
-            yield [RewrittenRecord(waiting.key, mark, place=waiting.place)]
+    for record in engine.in_retry_log():
+        yield list(_rewritten(record))
     for mark in engine.attempt_marks():
         yield [RewrittenRecord(None, mark)]
     for key, read_to in engine.closed_keys():
         step = [RewrittenRecord(key, RetryLogRecord(RetryRecordType.RESOLVED, how=Resolution.CLOSED))]
         if read_to != NOT_YET:
-            step.append(RewrittenRecord(key, RetryLogRecord(RetryRecordType.REDRIVE), Redrive(read_to=read_to).value()))
+            step.append(_request(key, Redrive(read_to=read_to)))
         yield step
+
+
+def _rewritten(record: PendingRecord) -> Iterator[RewrittenRecord]:
+    """Return what the log says about a record. That includes the requests of users that wait while it is busy."""
+    key, place = record.queue.key, record.place
+    facts = record.offset, record.dead_letter, record.logged_tries or record.tries
+    if place is not None and not place.among_dead_letters:
+        yield RewrittenRecord(key, attempt_mark(RetryRecordType.IN_RETRY_LOG, *facts), place=place)
+    if record.pending_redrive is not None:
+        # An earlier redrive is left out, because it would replace this one if the new claim has it already.
+        yield _request(key, Redrive((record.pending_redrive,)))
+        return
+    assert place is not None, record.offset
+    if place.among_dead_letters:
+        yield _request(key, Redrive((RedrivenRecord(record.offset, record.dead_letter, place.at),)))
+        yield RewrittenRecord(key, attempt_mark(RetryRecordType.ATTEMPT, *facts))
+    if record.unwanted:
+        yield _request(key, Redrive(given_up=(record.offset,)))
+
+
+def _request(key: bytes | None, redrive: Redrive) -> RewrittenRecord:
+    return RewrittenRecord(key, RetryLogRecord(RetryRecordType.REDRIVE), redrive.value())

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 from ottla.retries.core.key_queue import IN_MEMORY, KeyQueue, PendingRecord
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
-from ottla.retries.core.retry_log_state import RetryingRecord
 
 NEAR_OFFSETS = 1000
 RECORDS_PER_MS = 100
@@ -121,15 +120,14 @@ class PendingRecords:
 
     # Required contents of the retry log.
 
-    def in_retry_log(self) -> Iterator[RetryingRecord]:
-        """Return the records that wait in the retry log, in its order, each as it is when it is asked for."""
-        places = {offset: record.place.at for offset, record in self._records.items() if record.place is not None}
-        for offset in sorted(places, key=places.__getitem__):
-            if (record := self._records.get(offset)) is not None and record.place is not None:
-                mark = attempt_mark(
-                    RetryRecordType.IN_RETRY_LOG, offset, record.dead_letter, record.logged_tries or record.tries
-                )
-                yield RetryingRecord(record.queue.key, mark, record.place)
+    def in_retry_log(self) -> Iterator[PendingRecord]:
+        """Return the records that have a copy or a redrive in the retry log, in its order, unless they finish first."""
+        places = {
+            offset: -1 if record.place is None else record.place.at
+            for offset, record in self._records.items()
+            if record.place is not None or record.pending_redrive is not None
+        }
+        yield from filter(None, map(self._records.get, sorted(places, key=places.__getitem__)))
 
     def attempt_marks(self) -> Iterator[RetryLogRecord]:
         """Return the attempts at records that are not in the retry log."""

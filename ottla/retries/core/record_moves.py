@@ -66,7 +66,8 @@ class RecordMoves:
         for queue in self._records.queues():
             self.schedule(queue)
             for record in queue.records:
-                if record.unwanted and not record.is_busy:
+                # One that blocks its key has its dead letter already.
+                if record.unwanted and not record.is_busy and record.tries.due_ms != NEVER_MS:
                     self.give_up(record)
 
     # The retry log.

@@ -10,6 +10,7 @@ from ottla.retries.core.attempts import RUNNING, UNTRIED, Attempts
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.finished_offsets import decode, encode
 from ottla.retries.core.key_scheduler import HandlerLimits
+from ottla.retries.core.log_cleaning import rewriting_steps
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Failure, Retry
 from ottla.retries.core.process_calls import ProcessCalls
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
@@ -272,12 +273,14 @@ def test_a_batch_waits_for_a_record_whose_attempt_is_stored_first() -> None:
     assert [each.offset for each in begun(engine, 0)] == [7, 8]
 
 
-def next_owner(engine: RetryEngine, retry_state: RetryLogState, records: list[tuple[int, bytes, int]]) -> RetryEngine:
+def next_owner(
+    engine: RetryEngine, retry_state: RetryLogState, records: list[tuple[int, bytes, int]], retry: Retry | None = None
+) -> RetryEngine:
     """Return the next owner's engine, which has read the previous owner's writes and fetched the same records."""
     for at, act in enumerate(engine.take_actions()):
         assert isinstance(act, StoreAttempt)
         retry_state.read(at, None, attempt_mark(RetryRecordType.ATTEMPT, act.offset, act.dead_letter, act.tries))
-    found = RetryEngine(Retry(attempts=3), retry_state, 0, "")
+    found = RetryEngine(retry or Retry(attempts=3), retry_state, 0, "")
     found.on_fetch(records)
     return found
 
@@ -309,6 +312,65 @@ def test_cleaning_the_retry_log_keeps_the_attempts_of_a_record_in_memory() -> No
     begun(engine, 0)
     engine.on_failure(0, Failure(after_ms=0, must_log=True), 0)
     assert [(mark.offset, mark.attempts) for mark in engine.attempt_marks()] == [(0, 1)]
+
+
+def cleaned(engine: RetryEngine, retry_state: RetryLogState) -> RetryLogState:
+    """Apply what a cleaning writes to the state of a log, and return that state."""
+    for step in rewriting_steps(engine):
+        for written in step:
+            retry_state.read(0, written.key, written.mark, written.value)
+    return retry_state
+
+
+def redrive_of(dead_letter: int) -> Redrive:
+    """Return the redrive of a dead letter of record 7."""
+    return Redrive([RedrivenRecord(7, dead_letter, dead_letter)])
+
+
+@pytest.mark.parametrize("comes_from", ["source", "retry log", "dead letters"])
+@pytest.mark.parametrize("is_under_new_claim", [False, True])
+def test_cleaning_the_retry_log_keeps_the_redrive_of_a_busy_record(comes_from: str, is_under_new_claim: bool) -> None:
+    """The dead letter counts as redriven, so nothing else would bring the record back."""
+    before, after = RetryLogState(), RetryLogState()
+    redrive = RetryLogRecord(RetryRecordType.REDRIVE)
+    if comes_from == "retry log":
+        before.read(0, b"a", RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=7))
+    elif comes_from == "dead letters":
+        before.read(0, b"a", redrive, redrive_of(0).value())
+    engine = RetryEngine(RETRY, before, 7, "")
+    engine.on_fetch([(7, b"a", 0)])
+    engine.on_redrive(b"a", Redrive(given_up=[7]))
+    engine.on_redrive(b"a", redrive_of(1))
+    if is_under_new_claim:
+        after.read(0, b"a", redrive, redrive_of(1).value())
+    cleaned(engine, after)
+    assert write_all(engine, after) == [7]
+    assert [(waiting.offset, waiting.dead_letter) for waiting in after.waiting()] == [(7, 1)]
+
+
+def test_cleaning_the_retry_log_keeps_that_a_user_has_given_up_a_running_record() -> None:
+    retry_state = RetryLogState()
+    retry_state.read(0, b"a", RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=7))
+    engine = RetryEngine(RETRY, retry_state, 8, "")
+    assert len(begun(engine, 0)) == 1
+    engine.on_redrive(b"a", Redrive(given_up=[7]))
+    assert write_all(RetryEngine(RETRY, cleaned(engine, RetryLogState()), 8, ""), RetryLogState()) == [7]
+
+
+def test_the_next_owner_makes_no_second_dead_letter_of_a_record_that_blocks_its_key() -> None:
+    retry = copy(RETRY)
+    retry.after_exhaustion = AfterExhaustion.BLOCK
+
+    def given_up() -> RetryLogState:
+        retry_state = RetryLogState()
+        retry_state.read(0, b"a", RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=7))
+        retry_state.read(1, b"a", RetryLogRecord(RetryRecordType.REDRIVE), Redrive(given_up=[7]).value())
+        return retry_state
+
+    engine = RetryEngine(retry, given_up(), 8, "")
+    (dead_letter,) = engine.take_actions()
+    engine.on_write(dead_letter, 0)
+    assert next_owner(engine, given_up(), [], retry).take_actions() == []
 
 
 def test_a_record_may_succeed_before_its_failed_attempt_is_written() -> None:

@@ -265,7 +265,14 @@ class Owner:
             yield
         self._look()
         if world.claim == claim and self.redrives == redrives:
+            before = self._waiting_in_log()
             world.log_start = claim
+            assert self._waiting_in_log() == before, "a cleaning has changed what waits"
+
+    def _waiting_in_log(self) -> set[tuple[int, int]]:
+        """Return the offsets and dead letters of the unfinished records that the next owner would find."""
+        waiting = self.world.retry_state().waiting()
+        return {(each.offset, each.dead_letter) for each in waiting if self.engine.has_copy(each.offset)}
 
 
 class Person:
