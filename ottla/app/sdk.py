@@ -115,12 +115,13 @@ class SdkCluster:
         self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None
     ) -> Awaitable[object]:
         """Queue a record in the producer."""
+        producer = await self.logs.producer()
         value, headers = record.value, record.headers
         if self.large_values.store.url:
-            value, headers = await self.logs.producer.store_if_large(topic, record.key, value, headers)
+            value, headers = await producer.store_if_large(topic, record.key, value, headers)
             # The handler may have lost its partition during the upload.
             check_lease()
-        return await self.logs.producer.send(
+        return await producer.send(
             topic,
             value,
             key=record.key,

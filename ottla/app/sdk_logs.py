@@ -86,8 +86,7 @@ class SdkLogs:
         self._admin = admin
         self._view = ClusterView(bootstrap)
         self.config = self._view.config
-        self.producer = self._new_producer()
-        self._can_send = False
+        self._producer: Producer | None = None
         self._starting = asyncio.Lock()
         self._consumer = self._new_consumer()
         self._readers: dict[TopicPartition, SdkLogReader] = {}
@@ -109,30 +108,31 @@ class SdkLogs:
 
     async def connect(self, *, will_write: bool = False) -> None:
         """Connect for all but `follow`. Only `send` and `will_write` need the right to write. Raises NoBrokerError."""
+        # This fails sooner than a client that starts.
         await self._view.refresh([])
         if will_write:
-            await self._start_producer()
+            await self.producer()
 
     async def open(self) -> None:
         """Connect, and start the producer and the consumer. May be called again after it has raised an error."""
-        # This fails sooner than a client that starts.
-        await self.connect()
+        await self.connect(will_write=True)
         self._consumer = self._new_consumer()
-        await self._start_producer()
         try:
             await self._consumer.start()
         except BaseException:
-            self._can_send = False
-            await self.producer.stop()
+            producer, self._producer = await self.producer(), None
+            await producer.stop()
             raise
         # No task group: the task outlives this call, and gives its errors to the readers. `close` awaits it.
         self._task = asyncio.get_running_loop().create_task(self._follow())
 
-    async def _start_producer(self) -> None:
+    async def producer(self) -> Producer:
+        """Return the producer. The first call starts it, which needs the right to write."""
+        if self._producer is not None:
+            return self._producer
         async with self._starting:
-            if not self._can_send:
-                self.producer = await self._new_producer().start()
-                self._can_send = True
+            self._producer = self._producer or await self._new_producer().start()
+            return self._producer
 
     async def close(self) -> None:
         """Deliver pending records, and disconnect."""
@@ -141,8 +141,8 @@ class SdkLogs:
                 self._task.cancel()
                 await wait_for_futures([self._task])
                 await self._consumer.stop()
-            if self._can_send:
-                await self.producer.stop()
+            if self._producer is not None:
+                await self._producer.stop()
             if self._compressing is not None:
                 await self._compressing.stop()
         finally:
@@ -150,10 +150,9 @@ class SdkLogs:
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
         """Queue a record for a partition; the result is its offset."""
-        if not self._can_send:
-            await self._start_producer()
+        producer = await self.producer()
         try:
-            return await _send(self.producer, topic, partition, record)
+            return await _send(producer, topic, partition, record)
         except RecordTooLargeError:
             # The source may have it in a compressed batch, which is smaller.
             if self._compressing is None:
