@@ -30,7 +30,7 @@ from tests.support.timeouts import LIMIT_S, LONG_LEASE
 FOLDER = Path(__file__).parent
 CENTURY_MS = 100 * 365 * 24 * 3600 * 1000
 DELIVERY_COUNT_LIMIT = 2
-"""The default of share groups."""
+"""Is set for the share group that gives up a record, so that few deliveries are needed."""
 SETTINGS = {
     **contents.SETTINGS,
     **contents.ACCESS,

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from ottla.client.admin import Admin
-from ottla.client.channels import CHANNELS
 from ottla.client.consumer import Consumer
 from ottla.client.errors import BrokerError
 from ottla.client.maintenance.trimming import (
@@ -26,21 +25,16 @@ from ottla.cluster.services.delete_records import RecordsToDelete
 from ottla.common.formats import LEVEL_9
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.simulator.channels import SimChannels
-from ottla.simulator.cluster import SimCluster, until
+from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.queues import GROUP, job_queue, jobs
+from tests.simulation.messages.trims import admin_of, trim_finished
 from tests.simulation.object_storage.backed_up import URL, BackedUpCluster, backed_up_cluster
 from tests.simulation.shares.clients import ACCEPT, RELEASE, RawShareConsumer, share_cluster
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 KEY = "retention.finished.ms"
-
-
-def admin_of(cluster: SimCluster) -> Admin:
-    CHANNELS.set(SimChannels(cluster))
-    return Admin(",".join(map(cluster.address, cluster.ids)))
 
 
 @asynccontextmanager
@@ -50,11 +44,6 @@ async def ten_jobs(partitions: int = 1, url: str = "", **settings: Any) -> Async
         for number in range(partitions):
             await cluster.fill(range(10), number=number)
         yield cluster, admin
-
-
-async def trim_finished(admin: Admin) -> list[tuple[int, str]]:
-    results = await trim_topic(admin, TOPIC, [], before_offset=FINISHED)
-    return [(each.log_start_offset, each.kept_because or each.error.message) for each in results]
 
 
 async def test_the_slowest_group_decides_and_one_without_a_commit_holds_its_partition() -> None:

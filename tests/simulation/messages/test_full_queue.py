@@ -20,7 +20,7 @@ from ottla.wire.messages.offset_commit import (
 )
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.queues import GROUP, job_queue, jobs, now_s
-from tests.simulation.messages.test_finished_jobs import admin_of, trim_finished
+from tests.simulation.messages.trims import admin_of, trim_finished
 from tests.simulation.replicated_topic import replicated_topic
 from tests.support.callers import ANYBODY
 
