@@ -73,7 +73,7 @@ USER 999
 WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
 ENV OTTLA_LOG_DIR=/var/lib/ottla
-EXPOSE 8080 9090 9092 9190 10190
+EXPOSE 8080 9090 9092 9190
 # A busy laptop may need minutes for the first start; the first success ends that period.
 # One slow response of a busy host is tolerated. A node that stops serving is reported as unhealthy within 15 s.
 HEALTHCHECK --interval=4s --timeout=5s --start-period=5m --retries=2 CMD ["ottla-ready"]

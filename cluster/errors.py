@@ -114,3 +114,13 @@ class ConfigurationError(OttlaError):
     """The node's own configuration is invalid."""
 
     code = ErrorCode.INVALID_CONFIG
+
+
+class StoppingError(OttlaError):
+    """The node is stopping. It may or may not have processed the request."""
+
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+    retriable = True
+
+    def __init__(self, message: str = "this node is stopping: send the request to another node") -> None:
+        super().__init__(message)

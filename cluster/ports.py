@@ -6,8 +6,6 @@ import sys
 from collections.abc import Callable
 from typing import Protocol
 
-import grpc.aio
-
 from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.errors import ErrorCode, OttlaError
 
@@ -44,9 +42,9 @@ class _Refusal(asyncio.Protocol):
 class ListeningPort:
     """The TCP port of a listener. It refuses connections until `start_accepting`."""
 
-    def __init__(self, endpoint: Endpoint, security: SocketSecurity | None, setting: str = "listeners") -> None:
-        """Bind the port. Raises ListenerError, which names the `setting` that chooses the port."""
-        self._setting = setting
+    def __init__(self, endpoint: Endpoint, security: SocketSecurity | None) -> None:
+        """Bind the port. Raises ListenerError."""
+        self.name = endpoint.name
         self._endpoint = endpoint
         self._security = security
         self._server: asyncio.Server | None = None
@@ -87,18 +85,18 @@ class ListeningPort:
     def _bind_error(self, error: OSError) -> ListenerError:
         return ListenerError(
             f"the listener {self._endpoint.name} {CANNOT_LISTEN} {self._endpoint.address}: {error.strerror}; "
-            f"choose another in `{self._setting}`, or stop what holds it (ss -ltnp)"
+            "choose another in `listeners`, or stop what holds it (ss -ltnp)"
         )
 
 
 def _bound_socket(endpoint: Endpoint) -> socket.socket:
     """Bind one address of the host: an IPv4 address if it has one, as Kafka does.
 
-    [::] is all addresses of both IP versions, or of IPv4 on a machine without IPv6. For the peer listener, so is
-    0.0.0.0, as it is when the gRPC library binds that listener.
+    [::] is all addresses of both IP versions, or of IPv4 on a machine without IPv6. For gRPC and PEER, so is
+    0.0.0.0, as with other gRPC servers.
     """
     host = endpoint.host.strip("[]")
-    if host == "::" or (host == "0.0.0.0" and endpoint.name == PEER):
+    if host == "::" or (host == "0.0.0.0" and (endpoint.is_grpc or endpoint.name == PEER)):
         host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     addresses = socket.getaddrinfo(host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     family, kind, protocol, _, address = min(addresses, key=lambda info: info[0] != socket.AF_INET)
@@ -115,17 +113,3 @@ def _bound_socket(endpoint: Endpoint) -> socket.socket:
         listening.close()
         raise
     return listening
-
-
-def bind_grpc(server: grpc.aio.Server, address: str, what: str) -> int:
-    """Bind a gRPC server without TLS to `host:port` (port 0: any) and return the port. Raises ListenerError."""
-    try:
-        port = server.add_insecure_port(address)
-    except RuntimeError:
-        port = 0
-    if port == 0:
-        raise ListenerError(
-            f"{what} {CANNOT_LISTEN} {address}: the port is in use or the address is not this machine's; "
-            f"choose another in `listeners`, or stop what holds it (ss -ltnp)"
-        )
-    return port

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from docs.tables import table, with_table
 from ottla.cluster.host.layout import node_configs
-from ottla.cluster.settings.endpoints import control_port, listeners
+from ottla.cluster.settings.endpoints import listeners
 from ottla.cluster.settings.node_config import NodeConfig
 
 TARGET = Path(__file__).parent / "operations/hosts.md"
@@ -21,6 +21,7 @@ def page() -> str:
     rows = []
     for node_id, config in node_configs(host, 3, "machine").items():
         ports = {name: str(endpoint.port) for name, endpoint in listeners(config).items()}
-        peer = f"{ports['PEER']}, {control_port(config)}"
-        rows.append((str(node_id), ports["GRPC"], ports["KAFKA"], peer, ports.get("HTTP", ""), f"`{config.log_dir}`"))
+        rows.append(
+            (str(node_id), ports["GRPC"], ports["KAFKA"], ports["PEER"], ports.get("HTTP", ""), f"`{config.log_dir}`")
+        )
     return with_table(TARGET, "nodes", table(("node", "gRPC", "Kafka", "`PEER`", "HTTP", "data"), rows))

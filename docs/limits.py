@@ -4,8 +4,6 @@ import re
 from pathlib import Path
 
 from docs.tables import table, with_table
-from ottla.cluster.grpc_server.admission import QueueLimits
-from ottla.cluster.limits.call_queue import MAX_RESERVED_BYTES, SPARE_FRACTION
 from ottla.cluster.limits.shared_limit import RESERVE_DIVISOR
 from ottla.cluster.settings.endpoints import parse_endpoints
 from ottla.cluster.settings.memory_shares import MIB, QUEUES_PER_LISTENER, MemoryShares, divide_memory
@@ -26,18 +24,18 @@ def shares_of(limit: int | None) -> MemoryShares:
 def most_bytes(limit: int) -> dict[str, float]:
     """Return what each kind of work can take, with its reserve."""
     shares, with_reserve = shares_of(limit), 1 + 1 / RESERVE_DIVISOR
-    queue = QueueLimits.of(1_000_000, shares.grpc_queue)
-    queues = QUEUES_PER_LISTENER * sum(endpoint.is_grpc for endpoint in ENDPOINTS)
+    grpc_listeners = sum(endpoint.is_grpc for endpoint in ENDPOINTS)
     kafka_listeners = sum(endpoint.is_kafka for endpoint in ENDPOINTS)
     return {
-        "gRPC requests that wait unread": queues * queue.max_calls * queue.window_bytes * (1 + SPARE_FRACTION),
-        "admitted gRPC requests": queues * queue.budget_bytes,
-        "gRPC requests that arrive slowly": queues * queue.max_slow_requests * MAX_RESERVED_BYTES,
+        "gRPC calls, 4 KiB each, and their unread bytes": grpc_listeners * shares.grpc.held_bytes,
+        "gRPC requests that are arriving": grpc_listeners * shares.grpc.incomplete_bytes * with_reserve,
+        "admitted gRPC requests": grpc_listeners * QUEUES_PER_LISTENER * shares.grpc.admitted_bytes,
         "gRPC requests in progress": shares.grpc_requests_bytes * with_reserve,
         "gRPC streams and long polls, 32 KiB each": shares.streams_bytes * with_reserve,
         "HTTP bodies": shares.http_bodies_bytes * with_reserve,
         "Kafka requests": kafka_listeners * shares.kafka_requests_bytes * with_reserve,
         "unread responses": len(ENDPOINTS) * shares.responses_bytes,
+        "unread bytes of other nodes": shares.peer_calls_bytes,
         "records that other nodes forward": (NODES - 1) * shares.forwarded_bytes,
         "records of gRPC and HTTP consumers": shares.consumer_records_bytes,
         "an idle node": IDLE_BYTES,

@@ -4,12 +4,10 @@ This is like Kafka's Envelope request (KIP-590): the caller proves that it is a 
 guards, quotas and audit entries apply to that user.
 """
 
-from collections.abc import Sequence
-from typing import Any, cast
-
 import msgspec
 
-from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_transport.headers import decode_binary
+from ottla.cluster.grpc_transport.server_call import IncomingCall, ServerCall
 from ottla.cluster.listeners.grpc.logins import Logins
 from ottla.cluster.peers.grpc_network import GrpcPeerNetwork
 from ottla.cluster.security.authentication.login import Login
@@ -23,19 +21,20 @@ class ForwardedLogins(Logins):
     def __init__(self, network: GrpcPeerNetwork) -> None:
         self._network = network
 
-    async def log_in_call(self, method: str, context: Context) -> tuple[Caller, Login]:
+    async def log_in_call(self, method: str, incoming: IncomingCall) -> tuple[Caller, Login]:
         """Return the user that the call names. Ends the call unless it comes from a node of this cluster."""
-        await self._network.check_caller(context, method)
-        caller = _named_caller(cast("Any", context.invocation_metadata()) or ())
+        assert isinstance(incoming, ServerCall)
+        self._network.check_caller(incoming, method)
+        caller = _named_caller(incoming.header(CALLER_KEY.encode()))
         if caller is None:
             raise InvalidRequestError(f"a forwarded call needs a user in {CALLER_KEY}")
         return caller, Login(caller.principal)
 
 
-def _named_caller(metadata: Sequence[tuple[str, bytes]]) -> Caller | None:
+def _named_caller(header: str) -> Caller | None:
     try:
-        caller = msgspec.json.decode(dict(metadata).get(CALLER_KEY, b""), type=Caller)
-    except msgspec.DecodeError, UnicodeDecodeError:
+        caller = msgspec.json.decode(decode_binary(header), type=Caller)
+    except msgspec.DecodeError, ValueError:
         return None
     # The authorizer takes a caller without a listener for the broker itself.
     return caller if caller.listener else None

@@ -2,11 +2,11 @@
 
 By default glibc keeps freed blocks: after a burst of long records a node stays as large as it was during the burst,
 since small objects lie between the free blocks. So long blocks get their own pages, which are returned when the block
-is freed. gRPC holds long messages in short blocks; their pages are returned periodically. That must happen often,
+is freed. Long gRPC messages arrive in short blocks; their pages are returned periodically. That must happen often,
 because returning a gigabyte at once stops every thread for a tenth of a second.
 
-All threads share one arena, because `malloc_trim` does not shrink the others: each of gRPC's threads would keep the
-memory of the longest message that it has ever received.
+All threads share one arena, because `malloc_trim` does not shrink the others: each thread would keep the memory of
+the longest batch that it has ever handled.
 """
 
 import asyncio

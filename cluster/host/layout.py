@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, control_port, listeners, parse_voters
+from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, parse_voters
 from ottla.cluster.settings.node_config import NODES_FOLDER, NodeConfig
 from ottla.cluster.settings.security_protocols import security_protocols
 from ottla.common.node_ids import host_node_ids
@@ -45,7 +45,6 @@ def _additional_node(first: NodeConfig, node_id: int, offset: int, machine_name:
         audit_log_location=first.audit_log_location and f"{first.audit_log_location}-node{node_id}",
         listeners=",".join(_shifted_listener(bound[name], offset) for name in names),
         advertised_listeners=",".join(_shifted_listener(addresses[name], offset) for name in names),
-        peer_control_port=control_port(first) and _shifted_port(control_port(first), offset),
         listener_security_protocol_map=",".join(f"{name}:{protocols[name].name}" for name in names),
         listener_overrides={name.lower(): first.listener_overrides.get(name.lower(), {}) for name in names},
         # The first node logs these.
@@ -70,7 +69,7 @@ def _shifted_port(port: int, offset: int) -> int:
 def _check_distinct_ports(configs: Iterable[NodeConfig]) -> None:
     owners: dict[int, int] = {}
     for config in configs:
-        for port in (control_port(config), *(endpoint.port for endpoint in listeners(config).values())):
+        for port in (endpoint.port for endpoint in listeners(config).values()):
             if port and owners.setdefault(port, config.node_id) != config.node_id:
                 raise ConfigurationError(
                     f"node {config.node_id} cannot start: its port {port} is also a port of node {owners[port]}; set "

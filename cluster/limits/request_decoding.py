@@ -1,4 +1,4 @@
-"""Decodes requests, but refuses those with too many bytes or items without decoding them.
+"""Decodes requests, but refuses those with too many items without decoding them.
 
 Decoding runs on the event loop: 32 MiB of empty records would block it for seconds and take gigabytes.
 """
@@ -7,22 +7,17 @@ import asyncio
 
 from google.protobuf.message import DecodeError, Message
 
-from ottla.cluster.limits.item_limits import TooManyItemsError, check_proto_in_steps
+from ottla.cluster.limits.item_limits import check_proto_in_steps
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 CHECKED_BYTES = 256 << 10
 """Shorter requests are not checked: they cannot contain many more items than allowed."""
 
 
-async def decode_request(kind: type[Message], data: object, max_bytes: int) -> Message:
-    """Decode the result of a read, which is bytes or EOF. Raises InvalidRequestError, TooManyItemsError."""
-    if not isinstance(data, bytes):
+async def decode_request[T: Message](kind: type[T], data: bytes | None) -> T:
+    """Decode the result of a read. Raises InvalidRequestError, TooManyItemsError."""
+    if data is None:
         raise InvalidRequestError("the call has ended without its request")
-    if len(data) > max_bytes:
-        raise TooManyItemsError(
-            f"the {kind.DESCRIPTOR.name} has {len(data)} bytes, but the maximum is {max_bytes}: "
-            "shorten it, or split it into several requests"
-        )
     if len(data) > CHECKED_BYTES:
         for _ in check_proto_in_steps(data, kind):
             await asyncio.sleep(0)

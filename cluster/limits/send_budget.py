@@ -19,7 +19,7 @@ PRINCIPAL_FACTOR = 4
 """A principal whose responses take this many times the limit gets only one response at a time on all connections."""
 TURN_S = 1.0
 """If that response is not read in this time, the next connection gets one. Without logins all clients have the same
-principal, and gRPC cannot disconnect those that do not read."""
+principal, and a gRPC client can leave a stream unread for as long as it likes."""
 
 
 class UnreadResponsesError(OttlaError):
@@ -153,7 +153,7 @@ class Reservation:
         self.resize(size)
 
     def release_after_task(self) -> Self:
-        """Release the reservation when the current task ends. gRPC sends a unary response in the handler's task."""
+        """Release the reservation when the current task ends. A gRPC call's task lasts until its response has left."""
         task = asyncio.current_task()
         assert task is not None
         task.add_done_callback(lambda _task: self.resize(0))

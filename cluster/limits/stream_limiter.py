@@ -39,9 +39,8 @@ class StreamLimiter:
         return StreamSlot(self._limit, principal)
 
     def count_response(self, principal: str, response_bytes: int) -> None:
-        """Count a unary call until the current task ends. gRPC sends the response in the handler's task."""
-        # Python and gRPC's core each have a copy of the response.
-        size, task = STREAM_BYTES + 2 * response_bytes, asyncio.current_task()
+        """Count a unary call until the current task ends, which is when its response has left."""
+        size, task = STREAM_BYTES + response_bytes, asyncio.current_task()
         assert task is not None
         self._limit.add(principal, size)
         self._unread_bytes[principal] = self._unread_bytes.get(principal, 0) + size

@@ -52,9 +52,6 @@ def configure(level: str, style: str, node_id: int | None = None) -> None:
     # Messages of libraries, including asyncio and Python's warnings.
     logging.basicConfig(level=logging.WARNING, handlers=[_StructlogHandler()])
     logging.captureWarnings(True)
-    # grpc warns about every call that a shutdown ends.
-    logging.getLogger("grpc").setLevel(logging.ERROR)
-    logging.getLogger("grpc._cython.cygrpc").addFilter(_should_log)
 
 
 def _remember_line(_logger: object, _level: str, line: Any) -> Any:
@@ -106,13 +103,3 @@ def _shortened(text: str) -> str:
     """Leave out the middle of a long text. A traceback has its most useful lines at the end."""
     half = LIBRARY_TEXT_MAX // 2
     return text if len(text) <= LIBRARY_TEXT_MAX else f"{text[:half]} ... {text[-half:]}"
-
-
-def _should_log(record: logging.LogRecord) -> bool:
-    """Whether to keep a record of grpcio.
-
-    It reports a client that left before its answer as a bug, with a traceback. It also logs each header that is not
-    UTF-8, before any login and with its value, which may be a password.
-    """
-    error = record.exc_info[1] if record.exc_info else None
-    return not isinstance(error, UnicodeDecodeError) and not str(error).startswith('Failed "execute_batch"')

@@ -21,7 +21,7 @@ from ottla.cluster.console.views.overview_views import OverviewViews
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.console.views.topic_views import TopicViews
 from ottla.cluster.console.worker_process import ConsoleWorker
-from ottla.cluster.grpc_server.open_calls import OpenCalls
+from ottla.cluster.listeners.http.open_calls import OpenCalls
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.node_events import NodeEvents

@@ -13,9 +13,10 @@ from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.limits.address_quotas import AddressQuotas
 from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.stream_limiter import StreamLimiter
+from ottla.cluster.listeners.grpc.admission import new_queues
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
-from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory, choose_server
+from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
@@ -36,7 +37,7 @@ from ottla.cluster.peers.incarnation import VERSION
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.standby_channels import keep_standby_channels
 from ottla.cluster.settings.cgroup_limits import read_shares
-from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, control_port, listeners, parse_voters
+from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.concurrency import run_uncancelled, run_until_first_ends
 from ottla.common.histogram import Durations
@@ -96,7 +97,7 @@ class Node:
             refuse_security_removal(disk, config, self.security.access_controls)
             http = HttpEndpoints(config, listeners(config).values(), self.security)
             http.counters.tls = self.security.tls_counters
-            node_listeners = self._bind(http, await choose_server(config, http.counters.grpc_queues))
+            node_listeners = self._bind(http)
             ports = {listener.endpoint.name: listener.port for listener in node_listeners.grpc}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.kafka}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
@@ -110,8 +111,7 @@ class Node:
                 self._cluster_id,
                 self.security.peers,
                 advertised=endpoints[PEER].address,
-                control_port=control_port(config),
-                forwarded_bytes=self._shares.forwarded_bytes,
+                shares=self._shares,
             )
             peer_network = self._platform.wrap_network(network)
             if config.lab_enable and config.console_enable:
@@ -135,12 +135,13 @@ class Node:
             disk.close()
         log.info("stopped", node=config.node_id)
 
-    def _bind(self, http: HttpEndpoints, new_server: ServerFactory) -> NodeListeners:
+    def _bind(self, http: HttpEndpoints) -> NodeListeners:
         """Bind the gRPC and Kafka listeners. Raises ListenerError."""
         node_listeners = NodeListeners([], [], http.listeners)
         for name, endpoint in listeners(self._config).items():
             if endpoint.is_grpc:
-                node_listeners.grpc.append(GrpcListener(endpoint, new_server, self.security.listeners[name]))
+                security, counters = self.security.listeners[name], http.counters.grpc_queues
+                node_listeners.grpc.append(GrpcListener(endpoint, security, self._shares.grpc, counters))
             elif endpoint.is_kafka:
                 limits = KafkaLimits.of(self._config.for_listener(name), self._shares)
                 node_listeners.kafka.append(
@@ -183,7 +184,7 @@ class Node:
                 )
                 steps = Dispatcher(broker.authorizer, broker.quotas, memory, self._streams, None, broker.full_disks)
                 logins = ForwardedLogins(network.grpc)
-                network.grpc.add_generic_rpc_handlers(rpc_handlers(for_consoles, steps, logins))
+                network.grpc.add_handlers(rpc_handlers(for_consoles, steps, logins))
             await self._run_broker(broker, node_listeners, services, http, network)
         finally:
             await run_uncancelled(self._end_calls(node_listeners, http))
@@ -246,8 +247,15 @@ class Node:
                     self._request_memory,
                     self._streams,
                 )
+                queues = new_queues(self._config.queued_max_grpc_calls, self._shares.grpc, counters.grpc_queues)
                 steps = Dispatcher(
-                    broker.authorizer, broker.quotas, self._request_memory, self._streams, metrics, broker.full_disks
+                    broker.authorizer,
+                    broker.quotas,
+                    self._request_memory,
+                    self._streams,
+                    metrics,
+                    broker.full_disks,
+                    queues=queues,
                 )
                 await listener.start(grpc, steps)
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
@@ -302,7 +310,7 @@ class Node:
             await http.opened.wait()
         broker.readiness.opened()
         for listener in node_listeners.grpc:
-            await listener.serving(True)
+            listener.serving(True)
         self.serving.set()
         log.info("serving", node=broker.node_id, cluster_id=broker.image.cluster_id)
         if self._config.log_kafka_startup_line:
@@ -330,7 +338,7 @@ class Node:
             if served is not (not reason) and not self._stop_requested.is_set():
                 served = not reason
                 for listener in node_listeners.grpc:
-                    await listener.serving(served)
+                    listener.serving(served)
                 if served:
                     log.info("serving again")
                 else:
@@ -345,7 +353,7 @@ class Node:
             await self._access.audit.flush_briefly()
         lifecycle.stop()
         for listener in node_listeners.grpc:
-            await listener.stopping()
+            listener.stopping()
 
     def _cluster_id(self) -> str:
         return self.broker.lineage if self.broker is not None else ""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from ottla.cluster.console.history.client_streams import ClientStreams
 from ottla.cluster.console.site.node_urls import console_nodes
 from ottla.cluster.console.site.paths import API, OPENAPI, is_console_path
-from ottla.cluster.grpc_server.open_calls import OpenCalls
+from ottla.cluster.listeners.http.open_calls import OpenCalls
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.node_events import NodeEvents

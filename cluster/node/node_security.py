@@ -124,11 +124,7 @@ class NodeSecurity:
     def _is_ipv4_only(self, bound: Endpoint) -> bool:
         if bound.host != "0.0.0.0":
             return bound.host.replace(".", "").isdigit()
-        if bound.name == PEER:
-            return False
-        # Without TLS and logins, the gRPC library binds the port, and takes 0.0.0.0 for both versions.
-        security = self.listeners[bound.name]
-        return not bound.is_grpc or security.requires_login or security.tls is not None
+        return not (bound.is_grpc or bound.name == PEER)
 
     def enforce_quotas(self, quotas: AddressQuotas) -> None:
         """Apply the quotas of addresses to new connections from now on."""

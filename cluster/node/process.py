@@ -133,9 +133,9 @@ def report(error: BaseException, log_format: str) -> None:
 
 
 def _exit(exit_code: int) -> NoReturn:
-    """End the process without the interpreter's cleanup, which may wait forever for the polling thread of grpc.aio.
+    """End the process without the interpreter's cleanup, which would wait for threads on a disk that hangs.
 
-    This is grpc #40989. Everything that must be on disk has been written.
+    Everything that must be on disk has been written.
     """
     sys.stdout.flush()
     sys.stderr.flush()

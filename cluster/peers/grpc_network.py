@@ -1,25 +1,32 @@
-"""PeerNetwork over gRPC: generic byte handlers, with a TCP connect as the probe.
+"""PeerNetwork over gRPC, with messages of plain bytes, and a TCP connect as the probe.
 
-Each peer has one connection for calls and one for each type of stream: small messages must not wait behind megabytes of
-records. `NodeNetwork` uses it for everything that it does not send over plain TCP.
+Each stream has a connection of its own, so that small messages never wait behind megabytes of records. The peer
+listener has its own memory, and its connections wait for no turns. Nobody is pinged: a busy peer is no dead peer.
 """
 
 import asyncio
 import logging
-import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+import math
+import socket
+import ssl
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing
 from typing import TYPE_CHECKING, NamedTuple
 
-import grpc
-import grpc.aio
+from grpc import StatusCode
 
 from ottla.certificates.errors import CertificateError
-from ottla.cluster.grpc_server.grpc_departures import cancelled, until_caller_leaves
-from ottla.cluster.grpc_server.grpc_proxy import GrpcProxy
+from ottla.cluster.grpc_transport.call_memory import CallMemory
+from ottla.cluster.grpc_transport.client import ClientCall, ClientConnection
+from ottla.cluster.grpc_transport.connection import READ_BYTES
+from ottla.cluster.grpc_transport.headers import Metadata, Status, StatusError
+from ottla.cluster.grpc_transport.policy import ServerPolicy
+from ottla.cluster.grpc_transport.server import Server
+from ottla.cluster.grpc_transport.server_call import Handler, ServerCall
+from ottla.cluster.grpc_transport.stream import MessageTooLargeError, Stream
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.peers.connecting import connect
-from ottla.cluster.peers.host_names import Addresses, HostNames, grpc_target, port_of
+from ottla.cluster.peers.connecting import connect, detect_unreachable_host
+from ottla.cluster.peers.host_names import Addresses, HostNames, port_of
 from ottla.cluster.peers.network import (
     FRAME_BYTES_MAX,
     PROTOCOLS,
@@ -34,12 +41,10 @@ from ottla.cluster.peers.network import (
     TrafficClass,
     check_greeting,
 )
-from ottla.cluster.peers.tcp_streams import detect_unreachable_host
 from ottla.cluster.peers.tls_detection import listens_with_tls
-from ottla.cluster.ports import bind_grpc
+from ottla.cluster.ports import ListeningPort
 from ottla.cluster.settings.endpoints import PEER, Endpoint
-from ottla.common.concurrency import cancelled_by_us, run_uncancelled
-from ottla.common.http_proxy import NO_GRPC_PROXY
+from ottla.cluster.settings.memory_shares import MAX_HELD_BYTES, UNLIMITED
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 
@@ -49,76 +54,25 @@ if TYPE_CHECKING:
 log = get_logger("peers")
 
 SERVICE = "ottla.peer.v1.PeerService"
+"""Its method `Name` is a call, and `StreamName` is a stream."""
 CONNECT_TIMEOUT_S = 1.0
-CALLS = ""
-SETTLED = frozenset(grpc.ChannelConnectivity) - {grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING}
-TLS_FAILURE = re.compile(r"SSL routines|CERTIFICATE_VERIFY_FAILED|Hostname Verification|not in peer certificate")
-"""Finds the errors of gRPC that an operator must fix, unlike those of a peer that is down."""
-
-TCP_USER_TIMEOUT_MS = 2000
-"""Both ends give up a connection if sent data is not confirmed for this long.
-
-By default, TCP's retransmission intervals double: after a network partition heals, the connection would be stalled for
-the same time again. gRPC passes its keepalive timeout to the kernel (TCP_USER_TIMEOUT). The kernel relies on the
-confirmations of the other host, so a busy process does not look like a network partition.
-"""
-
-KEEPALIVE_MS = 5000
-"""Both ends ping this often. gRPC sets TCP_USER_TIMEOUT only on connections with a keepalive time.
-
-A listener with TLS answers pings through its proxy, so only while its event loop runs.
-"""
-
-CHANNEL_OPTIONS = [
-    NO_GRPC_PROXY,
-    ("grpc.keepalive_timeout_ms", TCP_USER_TIMEOUT_MS),
-    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
-    ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
-    ("grpc.max_send_message_length", FRAME_BYTES_MAX),
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.max_reconnect_backoff_ms", 250),
-    # Despite its name, this is the timeout of an attempt to connect.
-    ("grpc.min_reconnect_backoff_ms", int(CONNECT_TIMEOUT_S * 1000)),
-    ("grpc.enable_retries", 0),
-    # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
-    ("grpc.http2.lookahead_bytes", 4 << 20),
-]
-SERVER_OPTIONS = [
-    ("grpc.keepalive_timeout_ms", TCP_USER_TIMEOUT_MS),
-    # Calls that wait to be accepted. Above the first number gRPC refuses some at random, above the second all.
-    ("grpc.server.max_pending_requests", 20_000),
-    ("grpc.server.max_pending_requests_hard_limit", 40_000),
-    # Clients accept any number of pings. Without pings, a connection to an unreachable caller would stay forever.
-    ("grpc.keepalive_time_ms", KEEPALIVE_MS),
-    # By default, a server ends connections that ping more often than every five minutes.
-    ("grpc.http2.max_ping_strikes", 0),
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.max_receive_message_length", FRAME_BYTES_MAX),
-    ("grpc.max_send_message_length", FRAME_BYTES_MAX),
-    ("grpc.so_reuseport", 0),
-    ("grpc.server_handshake_timeout_ms", 10_000),
-    ("grpc.http2.lookahead_bytes", 4 << 20),
-]
-
-
-class _PeerChannel(NamedTuple):
-    """Identifies a connection to a peer."""
-
-    peer: Peer
-    kind: str
-    """CALLS, or the method of the streams that use the connection."""
+POLICY = ServerPolicy(
+    stopping=Status(StatusCode.UNAVAILABLE, "the node is stopping"),
+    without_memory=Status(StatusCode.UNAVAILABLE, "the node has no memory for further calls of its peers"),
+    pings=False,
+    round_s=math.inf,
+)
 
 
 class _Connection(NamedTuple):
-    """A channel, and the addresses that it connects to."""
+    """A connection to a peer, and the addresses that its name had."""
 
-    channel: grpc.aio.Channel
+    grpc: ClientConnection
     addresses: Addresses
 
 
 class GrpcPeerNetwork:
-    """One node's peer listener and its channels to the other nodes."""
+    """One node's peer listener and its connections to the other nodes."""
 
     def __init__(
         self,
@@ -129,6 +83,7 @@ class GrpcPeerNetwork:
         *,
         advertised: str = "",
         names: HostNames | None = None,
+        memory_bytes: int = MAX_HELD_BYTES,
     ) -> None:
         """The node binds the address `listen`, and other nodes reach it at `advertised`."""
         self._advertised = advertised
@@ -136,91 +91,59 @@ class GrpcPeerNetwork:
         self._listen = listen
         self._cluster_id = cluster_id
         self._tls = tls
+        self._listener_tls = tls if tls is not None and tls.listens else None
         self._names = names or HostNames()
-        self.listener_tls = tls if tls is not None and tls.listens else None
-        self._plain: set[Peer] = set()
-        """The peers whose listeners did not use TLS at the last connection, while the cluster changes to TLS."""
+        # A peer has few streams, so a frame that is arriving need not wait for those of other streams.
+        self._memory = CallMemory(memory_bytes, incomplete_bytes=UNLIMITED, window_divisor=4)
+        self._scratch = memoryview(bytearray(READ_BYTES))
         self._limited_log = RateLimitedLogger(log, LASTING_S)
-        self._channels: dict[_PeerChannel, _Connection] = {}
-        self._server: grpc.aio.Server | None = None
-        self._proxy: GrpcProxy | None = None
-        self._other_services: list[grpc.GenericRpcHandler] = []
+        self._in_use: set[ClientConnection] = set()
+        self._spare: dict[tuple[Peer, str], _Connection] = {}
+        """For the next stream of a method."""
+        self._server: Server | None = None
+        self._other_handlers: dict[str, Handler] = {}
 
-    def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
-        """Add services to the peer listener, before `serve`. They must use `check_caller`."""
-        self._other_services += handlers
+    def add_handlers(self, handlers: Mapping[str, Handler]) -> None:
+        """Add methods to the peer listener, before `serve`. They must use `check_caller`."""
+        self._other_handlers |= handlers
 
     async def serve(self, service: PeerService) -> None:
         """Listen on the peer address. Raises ListenerError."""
-        if self.listener_tls is None:
-            server = grpc.aio.server(options=SERVER_OPTIONS)
-            bind_grpc(server, self._listen, "the peer listener")
-        else:
-            host, _, port = self._listen.rpartition(":")
-            self._proxy = GrpcProxy(Endpoint(PEER, host, int(port)), self.listener_tls)
-            detect_unreachable_host(self._proxy.listening.socket)
-            server = self._proxy.create_grpc_server(SERVER_OPTIONS)
-        server.add_generic_rpc_handlers((_Handlers(self, service), *self._other_services))
-        self._server = server
-        await run_uncancelled(server.start())
-        if self._proxy is not None:
-            await self._proxy.start()
+        host, _, port = self._listen.rpartition(":")
+        listening = ListeningPort(Endpoint(PEER, host, int(port)), self._listener_tls)
+        detect_unreachable_host(listening.socket)
+        self._server = Server(listening, self._memory, POLICY)
+        await self._server.start(self._other_handlers, lambda call: self._answer(service, call))
 
     async def call(
         self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: TrafficClass = TrafficClass.CONTROL
     ) -> bytes:
-        """Send one request and return the reply. Raises PeerGoneError, PeerRefusedError."""
-        key = _PeerChannel(peer, CALLS)
-        connection = await self._connection(key)
-        call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = connection.channel.unary_unary(f"/{SERVICE}/{method}")
+        """Send one request on a new connection, and return the reply. Raises PeerGoneError, PeerRefusedError."""
         try:
-            reply = await call(request, timeout=timeout_s, metadata=self._metadata(peer))
-        except grpc.aio.AioRpcError as error:
-            if error.code() == grpc.StatusCode.UNAVAILABLE:
-                await self._discard(key, connection, error.details() or "")
-            if isinstance(failure := _translate(peer, error), PeerRefusedError):
-                await self._check_refusal(key, connection, failure)
-            raise failure from None
-        except asyncio.CancelledError:
-            if cancelled_by_us():
-                raise
-            raise _closed(peer) from None
-        assert isinstance(reply, bytes)
-        return reply
+            async with asyncio.timeout(timeout_s), self._open_call(peer, method) as call:
+                call.send(request)
+                call.end_requests()
+                return await _GrpcStream(peer, call).receive()
+        except TimeoutError:
+            raise PeerGoneError(f"{peer} did not answer in {timeout_s:.3g} s") from None
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream for the lifetime of the context. Raises PeerGoneError, PeerRefusedError."""
-        key = _PeerChannel(peer, method)
-        connection = await self._connection(key)
-        method_call: grpc.aio.StreamStreamMultiCallable[bytes, bytes] = connection.channel.stream_stream(
-            f"/{SERVICE}/Stream{method}"
-        )
-        call = method_call(metadata=self._metadata(peer))
-        try:
-            await _connected(peer, call)
-            yield _ClientStream(peer, call)
-        except PeerGoneError as error:
-            await self._discard(key, connection, str(error))
-            raise
-        except PeerRefusedError as error:
-            await self._check_refusal(key, connection, error)
-            raise
-        finally:
-            call.cancel()
+        async with self._open_call(peer, f"Stream{method}") as call:
+            try:
+                async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                    await call.wait_for_acceptance()
+            except TimeoutError:
+                raise PeerGoneError(f"{peer} did not accept the stream in time") from None
+            except StatusError as error:
+                raise _translate(peer, error.status) from None
+            yield _GrpcStream(peer, call)
 
     async def connect_ahead(self, peer: Peer, method: str) -> None:
-        """Connect the channel for a method's streams, unless it is connected. Raises PeerGoneError."""
-        key = _PeerChannel(peer, method)
-        connection = await self._connection(key)
-        channel = connection.channel
-        with suppress(TimeoutError):
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                while (state := channel.get_state(try_to_connect=True)) not in SETTLED:
-                    await channel.wait_for_state_change(state)
-        if state is not grpc.ChannelConnectivity.READY:
-            await self._discard(key, connection, "")
-            raise PeerGoneError(f"{peer} did not accept the connection")
+        """Keep a connection ready for a method's next stream. Raises PeerGoneError."""
+        key = peer, f"Stream{method}"
+        self._spare[key] = await self._take_connection(*key)
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
         """Check with a TCP connect whether a process listens.
@@ -239,104 +162,70 @@ class GrpcPeerNetwork:
 
     async def close(self) -> None:
         """Stop listening and break all connections."""
-        if self._server is not None:
-            await (self._server.stop(grace=0) if self._proxy is None else self._proxy.stop(self._server))
         self._names.close()
-        for connection in tuple(self._channels.values()):
-            await connection.channel.close(grace=0)
-        self._channels.clear()
+        for connection in (*self._in_use, *(spare.grpc for spare in self._spare.values())):
+            connection.abort()
+        self._spare.clear()
+        if self._server is not None:
+            await self._server.stop()
 
-    async def check_caller(self, context: Context, method: str) -> Greeting:
-        """Return the greeting of the calling node. Aborts the call if the caller is not a node of this cluster."""
-        values = dict(context.invocation_metadata() or ())
+    # The caller's side.
+
+    @asynccontextmanager
+    async def _open_call(self, peer: Peer, method: str) -> AsyncIterator[ClientCall]:
+        connection, addresses = await self._take_connection(peer, method)
+        self._in_use.add(connection)
         try:
-            # The console's worker forwards calls without naming protocols.
-            oldest, newest = map(int, str(values.get("ottla-protocols", "1-1")).split("-"))
-            greeting = Greeting(
-                protocols=(oldest, newest),
-                source=int(values["ottla-source"]),
-                target=int(values["ottla-target"]),
-                cluster_id=str(values.get("ottla-cluster", "")),
-                address=str(values.get("ottla-address", "")),
-            )
-        except KeyError, ValueError:
-            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "this is a peer listener; clients use another port")
-        refusal = await self._check_certificate(context, greeting) or self.refusal(greeting, method)
-        if refusal is not None:
-            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, refusal)
-        return greeting
-
-    async def _check_certificate(self, context: Context, greeting: Greeting) -> str | None:
-        """Return the reason to refuse a caller whose certificate is for another node, or None."""
-        tls = self.listener_tls
-        if tls is None:
-            return None
-        assert self._proxy is not None
-        connection = self._proxy.find_connection(context.peer())
-        if connection is None:
-            reason = "the connection has ended, or it did not come through the peer listener's port"
-            await context.abort(grpc.StatusCode.UNAVAILABLE, reason)
-        try:
-            principal = tls.principal_of(connection.certificate)
-        except CertificateError as error:
-            # After this code the caller opens a new channel, with a renewed certificate if it has one.
-            await context.abort(grpc.StatusCode.UNAVAILABLE, str(error))
-        return tls.check_claim(principal, greeting.source)
-
-    def refusal(self, greeting: Greeting, method: str) -> str | None:
-        """Return the reason to refuse this caller, or None."""
-        return check_greeting(greeting, self._node_id, self._cluster_id(), method)
-
-    def tls_for(self, peer: Peer) -> PeerTls | None:
-        """Return the TLS for connections to a peer; None for plain text."""
-        return None if peer in self._plain else self._tls
-
-    async def _connection(self, key: _PeerChannel) -> _Connection:
-        """Return a channel that is connected, or else one to the peer's present addresses. Raises PeerGoneError."""
-        known = self._channels.get(key)
-        if known is not None and known.channel.get_state() is grpc.ChannelConnectivity.READY:
-            return known
-        addresses = await self._names.find(key.peer)
-        if (known := self._channels.get(key)) is not None and set(known.addresses) != set(addresses):
-            await self._discard(key, known, "")
-        if key not in self._channels and self._tls is not None and self._tls.migrates:
-            if await listens_with_tls(key.peer, addresses):
-                self._plain.discard(key.peer)
-            else:
-                self._plain.add(key.peer)
-        if key not in self._channels:
-            self._channels[key] = _Connection(self._new_channel(key.peer, addresses), addresses)
-        return self._channels[key]
-
-    def _new_channel(self, peer: Peer, addresses: Addresses) -> grpc.aio.Channel:
-        target, tls = grpc_target(peer, addresses), self.tls_for(peer)
-        if tls is None:
-            return grpc.aio.insecure_channel(target, [*CHANNEL_OPTIONS, ("grpc.default_authority", peer.address)])
-        options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", tls.name_of(peer.node_id))]
-        return grpc.aio.secure_channel(target, tls.grpc_channel_credentials(), options=options)
-
-    async def _check_refusal(self, key: _PeerChannel, connection: _Connection, refusal: PeerRefusedError) -> None:
-        """Raise PeerGoneError, and remove the channel, if the refusal may have come from a former address."""
-        try:
-            await self._names.check_refusal(key.peer, connection.addresses, refusal)
-        except PeerGoneError:
-            await self._discard(key, connection, "")
+            try:
+                call = connection.start_call(f"/{SERVICE}/{method}", peer.address, self._metadata(peer))
+            except StatusError as error:
+                raise _translate(peer, error.status) from None
+            yield call
+        except PeerRefusedError as refusal:
+            await self._names.check_refusal(peer, addresses, refusal)
             raise
+        finally:
+            self._in_use.discard(connection)
+            # With TLS 1.3, a refused certificate shows only after the handshake.
+            self._log_tls_failure(peer, connection.error)
+            connection.flush()
+            connection.close()
 
-    async def _discard(self, key: _PeerChannel, failed: _Connection, reason: str) -> None:
-        """Remove a failed channel. The next attempt opens a new one, which connects at once and has the newest
-        certificates. A newer channel from a concurrent call stays.
-        """
-        if TLS_FAILURE.search(reason):
+    async def _take_connection(self, peer: Peer, method: str) -> _Connection:
+        """Return the spare connection, or else a new one to the peer's present addresses. Raises PeerGoneError."""
+        if (spare := self._spare.pop((peer, method), None)) is not None:
+            if spare.grpc.http2.may_open_stream:
+                return spare
+            spare.grpc.abort()
+        addresses, tls = await self._names.find(peer), self._tls
+        if tls is not None and tls.migrates and not await listens_with_tls(peer, addresses):
+            tls = None
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                with closing(await connect(addresses, port_of(peer))) as opened:
+                    detect_unreachable_host(opened)
+                    # The loop sets this only for a socket whose object knows its protocol.
+                    opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    _, connection = await asyncio.get_running_loop().create_connection(
+                        lambda: ClientConnection(self._memory, self._scratch),
+                        sock=socket.socket(fileno=opened.detach()),
+                        ssl=None if tls is None else tls.client_context,
+                        server_hostname=None if tls is None else tls.name_of(peer.node_id),
+                    )
+        except OSError as error:
+            self._log_tls_failure(peer, error)
+            raise PeerGoneError(f"{peer}: {str(error) or 'it did not accept the connection in time'}") from None
+        return _Connection(connection, addresses)
+
+    def _log_tls_failure(self, peer: Peer, error: Exception | None) -> None:
+        """Log the errors that an operator must fix, unlike those of a peer that is down."""
+        if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
             hint = "compare listener.security.protocol.map and the peer certificates of both nodes"
             self._limited_log.write(
-                logging.ERROR, "no TLS connection to a peer", peer=str(key.peer), reason=reason, hint=hint
+                logging.ERROR, "no TLS connection to a peer", peer=str(peer), reason=str(error), hint=hint
             )
-        if self._channels.get(key) is failed:
-            del self._channels[key]
-        await failed.channel.close()
 
-    def _metadata(self, peer: Peer) -> tuple[tuple[str, str], ...]:
+    def _metadata(self, peer: Peer) -> Metadata:
         return (
             ("ottla-source", str(self._node_id)),
             ("ottla-target", str(peer.node_id)),
@@ -345,61 +234,62 @@ class GrpcPeerNetwork:
             ("ottla-protocols", "{}-{}".format(*PROTOCOLS)),
         )
 
+    # The listener's side.
 
-async def _connected(peer: Peer, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
-    """Wait until the peer accepts the stream. Raises PeerGoneError, PeerRefusedError."""
-    try:
-        async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            await call.wait_for_connection()
-    except TimeoutError:
-        raise PeerGoneError(f"{peer} did not accept the stream in time") from None
-    except grpc.aio.AioRpcError as error:
-        raise _translate(peer, error) from None
-    except asyncio.CancelledError:
-        if cancelled_by_us():
-            raise
-        raise _closed(peer) from None
+    async def _answer(self, service: PeerService, call: ServerCall) -> bytes | None:
+        prefix, _, name = call.header(b":path").rpartition("/")
+        if prefix != f"/{SERVICE}":
+            raise StatusError(Status(StatusCode.UNIMPLEMENTED, "this is a peer listener; clients use another port"))
+        method = name.removeprefix("Stream")
+        greeting = self.check_caller(call, method)
+        stream = _GrpcStream(Peer(greeting.source, greeting.address), call)
+        try:
+            if method == name:
+                return await service.call(greeting.source, method, await stream.receive())
+            call.accept()
+            await service.stream(method, stream)
+        except OttlaError as error:
+            raise StatusError(Status(StatusCode.INVALID_ARGUMENT, str(error))) from None
+        return None
+
+    def check_caller(self, call: ServerCall, method: str) -> Greeting:
+        """Return the greeting of the calling node. Raises StatusError if the caller is not a node of this cluster."""
+        try:
+            # The console's worker forwards calls without naming protocols.
+            oldest, newest = map(int, (call.header(b"ottla-protocols") or "1-1").split("-"))
+            greeting = Greeting(
+                protocols=(oldest, newest),
+                source=int(call.header(b"ottla-source")),
+                target=int(call.header(b"ottla-target")),
+                cluster_id=call.header(b"ottla-cluster"),
+                address=call.header(b"ottla-address"),
+            )
+        except ValueError:
+            reason = "this is a peer listener; clients use another port"
+            raise StatusError(Status(StatusCode.INVALID_ARGUMENT, reason)) from None
+        refusal = self._check_certificate(call, greeting)
+        if refusal := refusal or check_greeting(greeting, self._node_id, self._cluster_id(), method):
+            raise StatusError(Status(StatusCode.FAILED_PRECONDITION, refusal))
+        return greeting
+
+    def _check_certificate(self, call: ServerCall, greeting: Greeting) -> str | None:
+        """Return the reason to refuse a caller whose certificate is for another node, or None. Raises StatusError."""
+        if (tls := self._listener_tls) is None:
+            return None
+        try:
+            principal = tls.principal_of(call.connection.certificate)
+        except CertificateError as error:
+            # After this code the caller connects again, with a renewed certificate if it has one.
+            raise StatusError(Status(StatusCode.UNAVAILABLE, str(error))) from None
+        return tls.check_claim(principal, greeting.source)
 
 
-class _ClientStream:
-    def __init__(self, peer: Peer, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
+class _GrpcStream:
+    """Either end of a stream. Implements AcceptedStream."""
+
+    def __init__(self, peer: Peer, stream: Stream) -> None:
         self._peer = peer
-        self._call = call
-
-    @property
-    def peer_id(self) -> int:
-        return self._peer.node_id
-
-    async def send(self, frame: bytes) -> None:
-        try:
-            await self._call.write(frame)
-        except grpc.aio.AioRpcError as error:
-            raise _translate(self._peer, error) from None
-        except asyncio.InvalidStateError:
-            raise PeerGoneError(f"the stream to {self._peer} has ended") from None
-        except asyncio.CancelledError:
-            if cancelled_by_us():
-                raise
-            raise _closed(self._peer) from None
-
-    async def receive(self) -> bytes:
-        try:
-            frame = await self._call.read()
-        except grpc.aio.AioRpcError as error:
-            raise _translate(self._peer, error) from None
-        except asyncio.CancelledError:
-            if cancelled_by_us():
-                raise
-            raise _closed(self._peer) from None
-        if not isinstance(frame, bytes):
-            raise PeerGoneError(f"{self._peer} ended the stream")
-        return frame
-
-
-class _ServerStream:
-    def __init__(self, caller: Greeting, context: grpc.aio.ServicerContext[bytes, bytes]) -> None:
-        self._peer = Peer(caller.source, caller.address)
-        self._context = context
+        self._stream = stream
 
     @property
     def peer_id(self) -> int:
@@ -411,68 +301,25 @@ class _ServerStream:
 
     async def send(self, frame: bytes) -> None:
         try:
-            await self._context.write(frame)
-        except (grpc.RpcError, grpc.aio.InternalError, asyncio.InvalidStateError) as error:
-            raise PeerGoneError(f"{self._peer} left the stream: {error}") from None
+            await self._stream.write(frame)
+        except StatusError as error:
+            raise _translate(self._peer, error.status) from None
 
     async def receive(self) -> bytes:
         try:
-            frame = await self._context.read()
-        except (grpc.RpcError, grpc.aio.InternalError, asyncio.InvalidStateError) as error:
-            raise PeerGoneError(f"{self._peer} left the stream: {error}") from None
-        if not isinstance(frame, bytes):
+            frame = await self._stream.read(FRAME_BYTES_MAX)
+        except StatusError as error:
+            raise _translate(self._peer, error.status) from None
+        except MessageTooLargeError as error:
+            raise PeerGoneError(f"{self._peer} has sent a frame that is too long: {error}") from None
+        if frame is None:
             raise PeerGoneError(f"{self._peer} ended the stream")
         return frame
 
 
-Context = grpc.aio.ServicerContext[bytes, bytes]
-
-
-class _Handlers(grpc.GenericRpcHandler):
-    """Maps /SERVICE/Method to a call and /SERVICE/StreamMethod to a stream."""
-
-    def __init__(self, network: GrpcPeerNetwork, service: PeerService) -> None:
-        self._network = network
-        self._service = service
-
-    def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[bytes, bytes] | None:
-        prefix, _, method = details.method.rpartition("/")
-        if prefix != f"/{SERVICE}":
-            return None
-        if method.startswith("Stream"):
-            return grpc.stream_stream_rpc_method_handler(self._stream(method[len("Stream") :]))
-        return grpc.unary_unary_rpc_method_handler(self._call(method))
-
-    def _call(self, method: str) -> Callable[[bytes, Context], Awaitable[bytes]]:
-        async def handle(request: bytes, context: Context) -> bytes:
-            greeting = await self._network.check_caller(context, method)
-            try:
-                return await self._service.call(greeting.source, method, request)
-            except OttlaError as error:
-                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
-
-        return handle
-
-    def _stream(self, method: str) -> Callable[[object, Context], Awaitable[None]]:
-        async def handle(_requests: object, context: Context) -> None:
-            greeting = await self._network.check_caller(context, method)
-            await until_caller_leaves(self._serve(method, greeting, context))
-
-        return handle
-
-    async def _serve(self, method: str, caller: Greeting, context: Context) -> None:
-        await context.send_initial_metadata(())
-        await self._service.stream(method, _ServerStream(caller, context))
-        # The service returns when the peer has disconnected.
-        await cancelled()
-
-
-def _translate(peer: Peer, error: grpc.aio.AioRpcError) -> PeerGoneError | PeerRefusedError:
-    if error.code() == grpc.StatusCode.FAILED_PRECONDITION:
-        return PeerRefusedError(error.details() or "refused")
-    return PeerGoneError(f"{peer}: {error.code().name} {error.details()}")
-
-
-def _closed(peer: Peer) -> PeerGoneError:
-    """Return the error for a closed channel: a failure of one call closes it and ends all other calls to that peer."""
-    return PeerGoneError(f"the connection to {peer} was closed")
+def _translate(peer: Peer, status: Status) -> PeerGoneError | PeerRefusedError:
+    if status.code is StatusCode.FAILED_PRECONDITION:
+        return PeerRefusedError(status.message or "refused")
+    if status.code is StatusCode.OK:
+        return PeerGoneError(f"{peer} ended the stream")
+    return PeerGoneError(f"{peer}: {status.code.name} {status.message}")

@@ -12,7 +12,7 @@ import ipaddress
 import logging
 import socket
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from typing import NamedTuple
 
@@ -198,13 +198,3 @@ def is_ip_address(host: str) -> bool:
     except ValueError:
         return False
     return True
-
-
-def grpc_target(peer: Peer, addresses: Sequence[str]) -> str:
-    """Return a target for which gRPC makes no lookup of its own. It takes IPv4 addresses among IPv6 ones as mapped."""
-    if is_ip_address(host_of(peer)):
-        return peer.address
-    if not any(":" in each for each in addresses):
-        return "ipv4:" + ",".join(f"{each}:{port_of(peer)}" for each in addresses)
-    mapped = (each if ":" in each else f"::ffff:{each}" for each in addresses)
-    return "ipv6:" + ",".join(f"[{each}]:{port_of(peer)}" for each in mapped)

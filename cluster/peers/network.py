@@ -1,6 +1,6 @@
 """The interface between nodes: calls, streams and probes. Requests, replies and frames are bytes.
 
-In production it is implemented over gRPC and TCP (`node_network`), in tests by the simulator. It guarantees only that
+In production it is implemented over gRPC (`node_network`), in tests by the simulator. It guarantees only that
 the frames of a stream arrive in order and without gaps. A call that fails may have been carried out.
 """
 

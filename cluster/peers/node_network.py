@@ -1,13 +1,8 @@
-"""Connects a node to its peers: partition data and introductions use gRPC, everything else plain TCP connections.
-
-Raft messages and heartbeats must arrive even when thousands of gRPC clients connect and disconnect (`tcp_streams` has
-the reasons), and small requests cost less than over gRPC. A node asks each peer over gRPC for the port of its TCP
-streams, the control port. If a firewall blocks that port, all traffic uses gRPC.
+"""Connects a node to its peers. Requests share one gRPC stream for each peer and traffic class, which costs less than a
+call for each.
 """
 
-import asyncio
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING
 
 from ottla.cluster.peers import request_stream
@@ -25,39 +20,27 @@ from ottla.cluster.peers.network import (
     TrafficClass,
 )
 from ottla.cluster.peers.request_stream import RequestStream
-from ottla.cluster.peers.tcp_streams import TcpStreams
-from ottla.cluster.settings.endpoints import PEER, Endpoint
-from ottla.cluster.settings.memory_shares import MAX_FORWARDED_BYTES
+from ottla.cluster.settings.memory_shares import MAX_FORWARDED_BYTES, MAX_HELD_BYTES, MemoryShares
 from ottla.common.concurrency import run_uncancelled
-from ottla.common.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.security.tls.peer_tls import PeerTls
 
-log = get_logger("peers")
-
-PORT = "TcpPort"
-"""The call that returns the port of a node's TCP streams."""
-PORT_TIMEOUT_S = 1.0
 REQUEST_STREAMS = frozenset(traffic.value for traffic in TrafficClass)
-OVER_GRPC = frozenset({"Replicate"})
-BLOCKED_S = 60.0
-"""Time until TCP is tried again after a peer's TCP port was unreachable."""
+SECOND_PORT = "TcpPort"
+"""A node of 0.6.0 asks for a second port. Nothing listens on port 0, so it then uses gRPC for everything."""
 
 
 class _NodeService:
     """Serves a node's peer calls, including those that arrive over request streams."""
 
-    def __init__(self, service: PeerService, tcp: TcpStreams, forwarded_bytes: int) -> None:
+    def __init__(self, service: PeerService, forwarded_bytes: int) -> None:
         self._service = service
         self._forwarded_bytes = forwarded_bytes
-        self._tcp = tcp
 
     async def call(self, source: int, method: str, request: bytes) -> bytes:
-        """Return the TCP port, or pass the call to the node's service."""
-        if method == PORT:
-            return b"%d" % self._tcp.port
-        return await self._service.call(source, method, request)
+        """Pass a call to the node's service."""
+        return b"0" if method == SECOND_PORT else await self._service.call(source, method, request)
 
     async def stream(self, method: str, stream: AcceptedStream) -> None:
         """Serve a request stream, or pass another stream to the node's service."""
@@ -69,7 +52,7 @@ class _NodeService:
 
 
 class NodeNetwork:
-    """Sends calls and streams to other nodes over TCP or gRPC."""
+    """Sends calls and streams to other nodes."""
 
     def __init__(
         self,
@@ -79,31 +62,28 @@ class NodeNetwork:
         tls: PeerTls | None = None,
         *,
         advertised: str = "",
-        control_port: int = 0,
-        forwarded_bytes: int = MAX_FORWARDED_BYTES,
+        shares: MemoryShares | None = None,
         resolver: Resolver = system_resolver,
     ) -> None:
-        """The peer listener binds the address `listen`, and other nodes reach it at `advertised`.
-
-        TCP streams use `control_port`; 0 takes any free port. `forwarded_bytes` is the memory for a peer's requests.
-        """
-        self._forwarded_bytes = forwarded_bytes
-        self._control_endpoint = Endpoint(PEER, listen.rpartition(":")[0], control_port)
-        names = HostNames(resolver)
-        self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised, names=names)
-        self._tcp = TcpStreams(node_id, cluster_id, self.grpc.listener_tls, names, advertised)
-        self._ports: dict[Peer, int] = {}
-        self._blocked: dict[Peer, float] = {}
-        """Loop time until which a peer's TCP port is not tried."""
+        """The peer listener binds the address `listen`, and other nodes reach it at `advertised`."""
+        self._forwarded_bytes = MAX_FORWARDED_BYTES if shares is None else shares.forwarded_bytes
+        memory_bytes = MAX_HELD_BYTES if shares is None else shares.peer_calls_bytes
+        self.grpc = GrpcPeerNetwork(
+            node_id,
+            listen,
+            cluster_id,
+            tls,
+            advertised=advertised,
+            names=HostNames(resolver),
+            memory_bytes=memory_bytes,
+        )
         self._request_streams: dict[tuple[Peer, TrafficClass], RequestStream] = {}
         self._closed = False
 
     async def serve(self, service: PeerService) -> None:
-        """Listen for TCP streams and for gRPC."""
-        served = _NodeService(service, self._tcp, self._forwarded_bytes)
+        """Listen on the peer address. Raises ListenerError."""
         try:
-            await self._tcp.serve(self._control_endpoint, served)
-            await self.grpc.serve(served)
+            await self.grpc.serve(_NodeService(service, self._forwarded_bytes))
         except BaseException:
             await run_uncancelled(self.close())
             raise
@@ -119,8 +99,7 @@ class NodeNetwork:
 
     async def connect_standby(self, peer: Peer) -> None:
         """Make the connections that this node needs if the peer becomes its leader. Raises PeerGoneError."""
-        for method in OVER_GRPC:
-            await self.grpc.connect_ahead(peer, method)
+        await self.grpc.connect_ahead(peer, "Replicate")
         for traffic in TrafficClass:
             self._request_stream(peer, traffic).ensure_open()
 
@@ -133,62 +112,17 @@ class NodeNetwork:
             stream = self._request_streams[key] = RequestStream(self, peer, traffic.value)
         return stream
 
-    @asynccontextmanager
-    async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
-        """Open a stream over TCP, or over gRPC if TCP is not possible."""
-        async with AsyncExitStack() as exit_stack:
-            stream: PeerStream | None = None
-            failure: OSError | None = None
-            if method not in OVER_GRPC and not self._is_blocked(peer):
-                try:
-                    stream = await self._over_tcp(peer, method, exit_stack)
-                except OSError as error:
-                    failure = error
-            if stream is None:
-                stream = await exit_stack.enter_async_context(self.grpc.open_stream(peer, method))
-            if failure is not None:
-                self._block(peer, failure)
-            yield stream
-
-    async def _over_tcp(self, peer: Peer, method: str, exit_stack: AsyncExitStack) -> PeerStream:
-        """Open a TCP stream. Raises PeerGoneError, PeerRefusedError; OSError if the peer's TCP port is unreachable."""
-        known = self._ports.get(peer)
-        if known is not None:
-            with suppress(OSError):
-                return await exit_stack.enter_async_context(
-                    self._tcp.open(peer, known, method, self.grpc.tls_for(peer))
-                )
-        # The port is unknown, or the peer has restarted with another one.
-        self._ports.pop(peer, None)
-        port = int(await self.grpc.call(peer, PORT, b"", PORT_TIMEOUT_S))
-        try:
-            stream = await exit_stack.enter_async_context(self._tcp.open(peer, port, method, self.grpc.tls_for(peer)))
-        except OSError as error:
-            raise OSError(f"port {port} is unreachable: {str(error) or type(error).__name__}") from None
-        self._ports[peer] = port
-        return stream
-
-    def _block(self, peer: Peer, reason: OSError) -> None:
-        """Use gRPC for a while: the peer is alive, but its TCP port is unreachable."""
-        self._blocked[peer] = asyncio.get_running_loop().time() + BLOCKED_S
-        log.warning(
-            "heartbeats use gRPC, where client requests can delay them: open the peer's peer.control.port",
-            peer=peer.node_id,
-            address=peer.address,
-            reason=str(reason),
-        )
-
-    def _is_blocked(self, peer: Peer) -> bool:
-        return asyncio.get_running_loop().time() < self._blocked.get(peer, 0.0)
+    def open_stream(self, peer: Peer, method: str) -> AbstractAsyncContextManager[PeerStream]:
+        """Open a stream that the peer has accepted. Raises PeerGoneError, PeerRefusedError."""
+        return self.grpc.open_stream(peer, method)
 
     async def probe(self, peer: Peer, timeout_s: float) -> Probe:
         """Check the peer's listener with a TCP connect."""
         return await self.grpc.probe(peer, timeout_s)
 
     async def close(self) -> None:
-        """End all request streams and listeners."""
+        """End all request streams and the listener."""
         self._closed = True
         for stream in self._request_streams.values():
             await stream.close()
-        await self._tcp.close()
         await self.grpc.close()

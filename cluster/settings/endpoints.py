@@ -8,7 +8,6 @@ from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import NodeConfig
 
 PEER = "PEER"
-CONTROL_PORT_OFFSET = 1000
 
 
 class Endpoint(NamedTuple):
@@ -68,26 +67,6 @@ def listeners(config: NodeConfig) -> dict[str, Endpoint]:
     if PEER not in endpoints:
         raise ConfigurationError(f"listeners: {config.listeners!r} has no PEER://host:port for the other nodes")
     return endpoints
-
-
-def control_port(config: NodeConfig) -> int:
-    """Return the second port of the PEER listener; 0 for any free port. Raises ConfigurationError."""
-    endpoints = listeners(config)
-    peer, port = endpoints[PEER], config.peer_control_port
-    if port == -1:
-        # No firewall needs to know a port on loopback, and the clusters of one machine may be 1000 ports apart.
-        port = 0 if is_loopback(peer.host) or not peer.port else peer.port + CONTROL_PORT_OFFSET
-    if port > 65535:
-        raise ConfigurationError(
-            f"the PEER port {peer.port} + {CONTROL_PORT_OFFSET} is not a port: set peer.control.port to a free one"
-        )
-    for endpoint in endpoints.values():
-        if port and endpoint.port == port:
-            raise ConfigurationError(
-                f"the listener {endpoint.name} has port {port}, which is also the second port of PEER: set "
-                f"peer.control.port to a free one"
-            )
-    return port
 
 
 def advertised(config: NodeConfig, bound_ports: dict[str, int], host_name: str) -> dict[str, Endpoint]:

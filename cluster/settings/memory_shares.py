@@ -1,7 +1,7 @@
 """Divides a node's memory among everything that clients and other nodes can fill. Pure.
 
 From 512 MB on, all shares together and an idle node fit into the limit, in a cluster of up to five nodes. That includes
-the reserves of `SharedLimit` and the spare room of `CallQueue`. So a share can only grow if another one shrinks:
+the reserves of `SharedLimit`. So a share can only grow if another one shrinks:
 tests/cluster/settings/test_memory_shares.py adds them up. On smaller nodes, the minimums keep each kind of work
 possible, and the sum exceeds the limit. docs/reference/limits.md#memory lists what is not counted.
 """
@@ -16,6 +16,8 @@ UNLIMITED = 1 << 60
 QUEUES_PER_LISTENER = 2
 LARGEST_REQUEST_BYTES = 32 * MIB
 """The size of the largest gRPC or HTTP request."""
+MAX_HELD_BYTES = 448 * MIB
+"""Less than a quarter of a connection's HTTP/2 window, which its unread bytes must not use up."""
 MAX_GRPC_REQUESTS_BYTES = 256 * MIB
 MAX_HTTP_BODIES_BYTES = 64 * MIB
 """For each HTTP listener."""
@@ -26,20 +28,23 @@ DEFAULT_CONSUMER_BYTES = 256 * MIB
 """For a node without a memory limit: what one with 2 GiB has."""
 
 
-class QueueShares(NamedTuple):
-    """The memory for the unary calls in one queue of a gRPC listener."""
+class GrpcShares(NamedTuple):
+    """The memory of one gRPC listener for the requests that are not yet in progress."""
 
-    unread_bytes: int
-    pending_bytes: int
-    """For the listener's calls that gRPC's core has not yet passed to either queue."""
+    held_bytes: int
+    """For its calls, with the bytes that no handler has read."""
+    incomplete_bytes: int
+    """For the requests that handlers wait for. Like one of Kafka's, two at a time may exceed it."""
     admitted_bytes: int
-    slow_bytes: int
+    """For the unary calls that have left each of its two queues."""
 
 
 class MemoryShares(NamedTuple):
     """The limits that follow from a node's memory. A setting may lower some of them further."""
 
-    grpc_queue: QueueShares
+    grpc: GrpcShares
+    peer_calls_bytes: int
+    """Like `grpc.held_bytes`, for the streams to and from other nodes."""
     grpc_requests_bytes: int
     """For the gRPC requests in progress on all listeners."""
     streams_bytes: int
@@ -67,7 +72,8 @@ def divide_memory(limit: int | None, machine_bytes: int, endpoints: Collection[E
     kafka_listeners = max(1, sum(endpoint.is_kafka for endpoint in endpoints))
     http_listeners = max(1, sum(endpoint.is_http for endpoint in endpoints))
     return MemoryShares(
-        grpc_queue=_divide_for_queues(limit, grpc_listeners) if limit else _unlimited_queue(machine_bytes),
+        grpc=_divide_for_grpc(limit // grpc_listeners if limit else machine_bytes),
+        peer_calls_bytes=_clamp(memory // 32, 16 * MIB, MAX_HELD_BYTES),
         # Streams are not read while this is full, so it has room for the largest request.
         grpc_requests_bytes=_clamp(memory // 16, LARGEST_REQUEST_BYTES, MAX_GRPC_REQUESTS_BYTES),
         # A node with 2 GB serves 10,000 streams. Smaller nodes have less to spare, because the idle node takes more of
@@ -88,24 +94,13 @@ def divide_memory(limit: int | None, machine_bytes: int, endpoints: Collection[E
     )
 
 
-def _divide_for_queues(limit: int, listeners: int) -> QueueShares:
-    queues = listeners * QUEUES_PER_LISTENER
-    return QueueShares(
-        # Each waiting call may fill its window, however small most requests are. So a long queue needs a large share.
-        unread_bytes=limit // 8 // queues,
-        # Not a share of its own: these are the calls of a burst on their way into the queues.
-        pending_bytes=limit // 8 // listeners,
-        # A request is in memory before it counts as one in progress. The minimum lets four reads begin at a time.
-        admitted_bytes=_clamp(limit // 16 // queues, 4 * MIB, 32 * MIB),
-        # Few requests are slow, and a client repeats one that is refused.
-        slow_bytes=max(limit // 32 // queues, 4 * MIB),
+def _divide_for_grpc(memory: int) -> GrpcShares:
+    return GrpcShares(
+        held_bytes=_clamp(memory // 8, 16 * MIB, MAX_HELD_BYTES),
+        incomplete_bytes=_clamp(memory // 36, 4 * MIB, MAX_GRPC_REQUESTS_BYTES),
+        # A request is in memory before it counts as one in progress. The minimum lets four large ones run at a time.
+        admitted_bytes=_clamp(memory // 16 // QUEUES_PER_LISTENER, 4 * MIB, 32 * MIB),
     )
-
-
-def _unlimited_queue(machine_bytes: int) -> QueueShares:
-    """Return the shares without a limit. The machine's memory then decides how large the windows can be."""
-    read_bytes = max(machine_bytes // 16, 4 * MIB)
-    return QueueShares(machine_bytes // 4, machine_bytes // 4, min(read_bytes, 32 * MIB), read_bytes)
 
 
 def _clamp(size: int, least: int, most: int) -> int:

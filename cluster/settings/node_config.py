@@ -195,20 +195,10 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
         Meta(
             description="Addresses to listen on, as `NAME://host:port,...`. A name with the prefix GRPC or KAFKA is "
             "a client listener of that protocol; HTTP serves health and metrics; PEER is for the other nodes. "
-            "PEER also uses `peer.control.port`. Port 0 takes any free port. The host `[::]` is all addresses of both "
-            "IP versions; `0.0.0.0` includes IPv6 only for PEER and for gRPC without TLS and logins."
+            "Port 0 takes any free port. The host `[::]` is all addresses of both IP versions; `0.0.0.0` includes "
+            "IPv6 only for PEER and gRPC."
         ),
     ] = "GRPC://127.0.0.1:9090,HTTP://127.0.0.1:8080,KAFKA://127.0.0.1:9092,PEER://127.0.0.1:9190"
-    peer_control_port: Annotated[
-        int,
-        Meta(
-            ge=-1,
-            le=65535,
-            description="The second port of the PEER listener, for heartbeats and Raft's messages. Peers ask for it "
-            "and connect to the same number, so do not translate it. 0: any free port. -1: the PEER port + 1000, or "
-            "any free port if PEER is on loopback or has port 0.",
-        ),
-    ] = -1
     node_port_step: Annotated[
         int, Meta(ge=1, description="With `--nodes`, each node's ports are this much higher than the previous node's.")
     ] = 3
@@ -330,25 +320,9 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             ge=10,
             le=1_000_000,
             description="How many unary calls may be unanswered in each queue of a gRPC listener. Further ones get "
-            "UNAVAILABLE. A node allows fewer if their windows (grpc.min.window.bytes) exceed their share of memory.",
+            "UNAVAILABLE. A node allows fewer if they exceed their share of its memory.",
         ),
     ] = 40_000
-    grpc_min_window_bytes: Annotated[
-        int,
-        Meta(
-            ge=64 << 10,
-            le=4 << 20,
-            description="The smallest HTTP/2 window: how much of each gRPC call a client may send before the node "
-            "reads it. A larger one speeds up the streams of distant clients, but fewer unary calls can wait.",
-        ),
-    ] = 64 << 10
-    grpc_burst_server_enable: Annotated[
-        bool,
-        Meta(
-            description="Serve gRPC clients with Ottla's loop over gRPC's core. If false, grpc.aio's server does that: "
-            "it is slower, and has neither fair queues nor a limit for the memory of unread requests."
-        ),
-    ] = True
     max_connections: Annotated[
         int, Meta(ge=1, description="How many connections of Kafka clients one listener accepts.")
     ] = 2**31 - 1
@@ -538,6 +512,12 @@ NOT_KEYS = {
     "nodes.on.host",
 }
 """The fields of `NodeConfig` that are not settings themselves."""
+RETIRED_KEYS = {
+    "grpc.burst.server.enable": "a node has only one gRPC server",
+    "grpc.min.window.bytes": "the window of a stream grows with its rate",
+    "peer.control.port": "nodes use only the PEER port",
+}
+"""Settings of earlier releases that are accepted, and why they have no effect."""
 _FIELDS = {
     field.encode_name: field for field in msgspec.structs.fields(NodeConfig) if field.encode_name not in NOT_KEYS
 }
@@ -566,7 +546,7 @@ def load(
 
     Raises ConfigurationError, which lists every unknown, refused or invalid setting with its source.
     """
-    keys = {*known_keys(), *OTHER_SPELLINGS, *KAFKA_ONLY_KEYS}
+    keys = {*known_keys(), *OTHER_SPELLINGS, *KAFKA_ONLY_KEYS, *RETIRED_KEYS}
     given = [
         *(from_file(file) if file is not None else ()),
         *from_environment(environment, keys),
@@ -586,7 +566,9 @@ def load(
     ignored = []
     for key, setting in settings.items():
         try:
-            if _has_effect(setting, keys):
+            if key in RETIRED_KEYS:
+                warnings.append(f"{setting} has no effect, because {RETIRED_KEYS[key]}: remove it")
+            elif _has_effect(setting, keys):
                 values[key] = _parse(key, setting)
                 if key in BROKER_KEYS and (lowering := BROKER_KEYS[key].lowering(str(setting.value))):
                     warnings.append(lowering)

@@ -23,7 +23,7 @@ CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
     # Detect disconnected and paused nodes, because a reader would wait for them. gRPC sends a ping only after this time
-    # without a byte from the node. Nodes accept one every 5 s.
+    # without a byte from the node. Nodes of 0.6.0 accept one every 5 s.
     ("grpc.keepalive_time_ms", PING_AFTER_MS),
     ("grpc.http2.ping_timeout_ms", PING_TIMEOUT_MS),
     ("grpc.http2.max_pings_without_data", 0),

@@ -15,7 +15,7 @@ DENIALS = frozenset(
 )
 """The codes with which a node refuses a client that lacks a right."""
 UNREACHABLE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
-"""The statuses after which a client tries another node. A node that shuts down ends its calls with CANCELLED."""
+"""The statuses after which a client tries another node. A proxy, or a node of 0.6.0, may end a call with CANCELLED."""
 
 
 class ClientError(OttlaError):

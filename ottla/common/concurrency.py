@@ -6,6 +6,7 @@ again wants to end with the first task, and to handle that task's own error.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
+from traceback import clear_frames
 from typing import Any
 
 
@@ -135,3 +136,16 @@ async def run_to_their_ends[T](work: Iterable[Awaitable[T]]) -> list[T]:
             raise result
         results.append(result)
     return results
+
+
+async def without_cycles[T](work: Awaitable[T]) -> T:
+    """Run cancellable work with a task group without leaving reference cycles.
+
+    The group keeps the cancellation in a frame that the cancellation refers to. When thousands of callers leave at
+    once, collecting these cycles would block the event loop for half a second.
+    """
+    try:
+        return await work
+    except asyncio.CancelledError as error:
+        clear_frames(error.__traceback__)
+        raise

@@ -1,14 +1,16 @@
 """The gRPC services of a simulated broker, and the calls that they serve."""
 
 import asyncio
-from collections.abc import Sequence
-from typing import Any, NamedTuple
+from collections.abc import Awaitable, Callable, Sequence
+from typing import NamedTuple
 
 import grpc
 import grpc.aio
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.grpc_server.method_handlers import find_handler
+from ottla.cluster.grpc_transport.headers import StatusError
+from ottla.cluster.grpc_transport.server_call import IncomingCall
+from ottla.cluster.grpc_transport.stream import MessageTooLargeError
 from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
@@ -18,6 +20,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.listener_services import grpc_services
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.settings.endpoints import PEER
+from ottla.common.concurrency import without_cycles
 from ottla.storage.disk import Disk
 
 
@@ -35,7 +38,10 @@ class CallEnd(NamedTuple):
 
 
 class SimCall:
-    """A call on the broker's side. It has the methods of grpc.aio.ServicerContext that the dispatcher uses."""
+    """A call on the broker's side. Implements IncomingCall."""
+
+    host = client = "127.0.0.1"
+    peer = f"{host}:50000"
 
     def __init__(self, path: str, timeout_s: float | None) -> None:
         self.path = path
@@ -44,52 +50,47 @@ class SimCall:
         self.answers: asyncio.Queue[bytes | CallEnd] = asyncio.Queue()
         """The messages to deliver to the client, and finally a CallEnd."""
         self._ends_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
-        self._handler: Any = None
+        self._next: bytes | None = None
 
-    async def answer(self, handler: Any) -> None:
-        """Serve the call with a gRPC method handler."""
-        self._handler = handler
+    async def answer(self, handler: Callable[[IncomingCall], Awaitable[bytes | None]]) -> None:
+        """Serve the call with the handler of its method."""
         end = CallEnd(grpc.StatusCode.UNAVAILABLE, "Socket closed")
         try:
-            if handler.response_streaming:
-                await handler.stream_stream(None, self)
-            else:
-                await self.write(await handler.stream_unary(None, self))
+            if (response := await without_cycles(handler(self))) is not None:
+                await self.write(response)
             end = CallEnd(grpc.StatusCode.OK)
-        except _AbortedError as aborted:
-            end = aborted.end
+        except StatusError as error:
+            end = CallEnd(error.status.code, error.status.message, error.status.metadata)
         finally:
             self.answers.put_nowait(end)
 
-    async def read(self) -> bytes:
-        """Return the next request."""
-        return await self.requests.get()
+    async def next_size(self) -> int:
+        """Return the size of the next request."""
+        if self._next is None:
+            self._next = await self.requests.get()
+        return len(self._next)
 
-    async def write(self, message: object) -> None:
+    async def read(self, max_bytes: int) -> bytes | None:
+        """Return the next request. Raises MessageTooLargeError."""
+        if (size := await self.next_size()) > max_bytes:
+            raise MessageTooLargeError(f"{size} bytes", max_bytes)
+        request, self._next = self._next, None
+        return request
+
+    async def write(self, message: bytes) -> None:
         """Send a response."""
-        self.answers.put_nowait(self._handler.response_serializer(message))
+        self.answers.put_nowait(message)
 
-    async def abort(self, code: grpc.StatusCode, details: str, trailing_metadata: Sequence[Any]) -> None:
-        """End the call with an error. Raises AbortError."""
-        raise _AbortedError(CallEnd(code, details, trailing_metadata))
+    def screen_similar_calls(self, _rule: object) -> None:
+        """Do nothing: a simulated refusal costs no time."""
 
-    def peer(self) -> str:
-        """Return the client's address."""
-        return "ipv4:127.0.0.1:50000"
-
-    def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
-        """Return the call's headers. Simulated clients send none."""
-        return ()
+    def header(self, _name: bytes) -> str:
+        """Return nothing: simulated clients send no headers."""
+        return ""
 
     def time_remaining(self) -> float | None:
         """Return the seconds until the client's timeout."""
         return None if self._ends_s is None else self._ends_s - asyncio.get_running_loop().time()
-
-
-class _AbortedError(grpc.aio.AbortError):
-    def __init__(self, end: CallEnd) -> None:
-        super().__init__()
-        self.end = end
 
 
 class SimServices:
@@ -105,4 +106,4 @@ class SimServices:
 
     async def answer(self, call: SimCall) -> None:
         """Serve a call until it ends."""
-        await call.answer(find_handler(self._handlers, call.path))
+        await call.answer(self._handlers[call.path])

@@ -2,8 +2,7 @@
 
 Everything that a node does runs in the context of its tasks, which contains its id. The loop holds back the callbacks
 of a paused node: its timers, its results, its reads from sockets. To others the node looks like a process under
-SIGSTOP: connections stay open, the kernel accepts new ones, and nothing responds. gRPC's own threads continue and
-answer pings.
+SIGSTOP: connections stay open, the kernel accepts new ones, and nothing responds.
 """
 
 import asyncio

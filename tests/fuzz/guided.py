@@ -12,7 +12,9 @@ from pathlib import Path
 
 import atheris
 
-with atheris.instrument_imports(include=["ottla.wire", "ottla.cluster.groups", "ottla.cluster.listeners"]):
+with atheris.instrument_imports(
+    include=["ottla.wire", "ottla.cluster.groups", "ottla.cluster.listeners", "ottla.cluster.grpc_transport"]
+):
     from tests.fuzz.targets import TARGETS, seeds
 
 CRASHES = Path(__file__).with_name("crashes")

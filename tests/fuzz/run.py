@@ -1,4 +1,4 @@
-"""`make fuzz`: coverage-guided fuzzing of the Kafka listener, and random calls to the gRPC listener.
+"""`make fuzz`: coverage-guided fuzzing of the Kafka listener and of the gRPC layer, and random gRPC calls.
 
     python -m tests.fuzz.run --count 1000000 [--only dispatch] [--seed 1]
 

@@ -49,6 +49,7 @@ from ottla.wire.headers import RequestHeader
 from ottla.wire.produce import decode_produce
 from ottla.wire.schema import Request, Response
 from tests.cluster.served import Served
+from tests.fuzz import grpc_frames
 from tests.ottla.wire.samples import kio_entity, messages, sample
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
@@ -247,11 +248,15 @@ TARGETS: Mapping[str, Target] = {
     "frames": frames,
     "group_record": group_record,
     "dispatch": dispatch,
+    "grpc_transport": grpc_frames.serve,
 }
 
 
 def seeds(name: str, rng: random.Random) -> Iterator[bytes]:
     """Yield valid inputs for a target."""
+    if name == "grpc_transport":
+        yield from grpc_frames.seeds(rng)
+        return
     if name == "group_record":
         for record in (
             GroupRecord(OffsetCommitKey(group="g", topic="t", partition=3), OffsetCommitValue(offset=7)),

@@ -4,12 +4,32 @@ import re
 
 from ottla.local.cluster import LocalCluster
 from tests.support.examples import example
+from tests.support.tracked import ROOT
+
+ENVOY_TLS = """
+      transport_socket:
+        name: envoy.transport_sockets.tls
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+          common_tls_context: { alpn_protocols: [h2] }
+      load_assignment:"""
+TLS_TO_NODES = {
+    "nginx": ("grpc://", "grpcs://"),
+    "haproxy": ("default-server proto h2", "default-server ssl verify none alpn h2"),
+    "envoy": ("\n      load_assignment:", ENVOY_TLS),
+}
 
 
 def shown(proxy: str, cluster: LocalCluster, port: int) -> str:
-    """Return the page's configuration with this test's ports."""
-    text = example(f"grpc/balancer/{proxy}")
+    """Return the page's configuration with this test's ports, and with TLS if the nodes have it."""
+    if proxy == "envoy":
+        text = (ROOT / "deploy/envoy/envoy.yaml").read_text("utf-8").replace("0.0.0.0", "127.0.0.1")
+    else:
+        text = example(f"grpc/balancer/{proxy}")
     for number, each in enumerate(cluster.nodes, start=1):
-        text = text.replace(f"127.0.0.1:1909{number}", each.grpc)
+        text = text.replace(f"1909{number}", each.grpc.rpartition(":")[2])
         text = text.replace(f"port 1939{number}", f"port {each.http.rpartition(':')[2]}")
-    return re.sub(r":?\b9091\b", f"127.0.0.1:{port}", text)
+    if cluster.is_secure:
+        assert TLS_TO_NODES[proxy][0] in text
+        text = text.replace(*TLS_TO_NODES[proxy])
+    return re.sub(r":?\b9091\b", str(port) if proxy == "envoy" else f"127.0.0.1:{port}", text)

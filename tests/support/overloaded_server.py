@@ -10,8 +10,8 @@ from typing import Any
 
 import grpc
 
-from ottla.cluster.grpc_server.admission import STATUSES, OverloadedError
 from ottla.cluster.limits.call_queue import RefusalReason
+from ottla.cluster.listeners.grpc.admission import STATUSES, OverloadedError
 from ottla.cluster.listeners.http.connect_errors import refused
 from ottla.kraft.metadata.errors import InvalidRequestError
 
@@ -43,9 +43,9 @@ class OverloadedServer(grpc.GenericRpcHandler):
     def _refuse(self, _request: object, context: grpc.ServicerContext) -> None:
         if not self.note_call():
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, "enough")
-        code, details, trailers = STATUSES[RefusalReason.FULL]
-        context.set_trailing_metadata(trailers)
-        context.abort(code, details)
+        status = STATUSES[RefusalReason.FULL]
+        context.set_trailing_metadata(status.metadata)
+        context.abort(status.code, status.message)
 
 
 @contextmanager

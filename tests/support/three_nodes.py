@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -21,9 +22,9 @@ def ottla(cluster: LocalCluster, *words: str) -> str:
 
 
 @contextmanager
-def three_nodes(folder: Path) -> Iterator[LocalCluster]:
-    """Run three nodes, and check afterwards that their logs are clean."""
-    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()))
+def three_nodes(folder: Path, **options: Any) -> Iterator[LocalCluster]:
+    """Run three nodes, and check afterwards that their logs are clean. `options` are those of `LocalCluster.init`."""
+    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), **options)
     try:
         asyncio.run(made.up())
         yield made

@@ -17,14 +17,11 @@ from packaging.requirements import Requirement
 from tests.versions.lock import ROOT, requirements
 
 TOOLS = ("pytest", "pytest-timeout", "hypothesis", "trustme")
-LISTENER_TESTS = (
-    "tests/cluster/grpc_server/test_grpc_servers.py",
-    "tests/cluster/grpc_server/test_grpc_overload.py",
-    "tests/cluster/security/tls/test_grpc_proxy.py",
-    "tests/integration/messaging/test_overload.py",
-)
 TESTS = (
-    *LISTENER_TESTS,
+    "tests/cluster/grpc_transport/test_interoperability.py",
+    "tests/cluster/listeners/test_grpc_overload.py",
+    "tests/cluster/security/tls/test_grpc_listener.py",
+    "tests/integration/messaging/test_overload.py",
     "tests/ottla/records/test_compression.py",
     "tests/cluster/listeners/test_kafka_connection.py",
     "tests/cluster/security/authentication/test_tokens.py",

@@ -2,14 +2,12 @@
 response.
 """
 
-from typing import Any
-
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
 from ottla.cluster.console.history.client_streams import ClientStreams
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_transport.server_call import IncomingCall
 from ottla.cluster.listeners.grpc.item_errors import fields_with_errors, item_errors
 from ottla.cluster.listeners.grpc.metrics import CallMetrics, topic_of
 from ottla.cluster.security.caller import Caller
@@ -33,11 +31,9 @@ class ConsoleCallMetrics(CallMetrics):
         self._errors = traffic.errors
         self._clients = traffic.clients
 
-    def count_call(self, caller: Caller, context: Context, /) -> ClientKey:
+    def count_call(self, caller: Caller, incoming: IncomingCall, /) -> ClientKey:
         """Count a gRPC call as a request, and return its client."""
-        metadata: Any = context.invocation_metadata() or ()
-        agent = dict(metadata).get("user-agent", "")
-        client = caller.principal, caller.host, agent, caller.listener
+        client = caller.principal, caller.host, incoming.header(b"user-agent"), caller.listener
         self._clients[client].requests += 1
         return client
 
@@ -47,9 +43,9 @@ class ConsoleCallMetrics(CallMetrics):
         counts.requests += requests
         counts.bytes_in += size
 
-    def count_stream(self, caller: Caller, context: Context) -> None:
+    def count_stream(self, caller: Caller, incoming: IncomingCall) -> None:
         """Count a stream until the task that serves it ends."""
-        self._streams.add_stream(caller, context)
+        self._streams.add_stream(caller, incoming)
 
     def count_response(self, client: ClientKey, response: Message, size: int) -> None:
         """Count a response, and the errors of its items."""

@@ -1,9 +1,9 @@
-"""Knows the gRPC clients that have an open stream. gRPC does not show its connections."""
+"""Knows the gRPC clients that have an open stream."""
 
 import asyncio
 from collections import Counter
 
-from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_transport.server_call import IncomingCall
 from ottla.cluster.security.caller import Caller
 
 SOFTWARE_MAX = 100
@@ -24,11 +24,11 @@ class ClientStreams:
         """Return the caller and the software of each connection."""
         return [(caller, software) for _, caller, software in self._streams]
 
-    def add_stream(self, caller: Caller, context: Context) -> None:
+    def add_stream(self, caller: Caller, incoming: IncomingCall) -> None:
         """Count a stream until the task that serves it ends."""
-        agent = next((str(value) for key, value in context.invocation_metadata() or () if key == "user-agent"), "")
+        agent = incoming.header(b"user-agent")
         software = agent[:SOFTWARE_MAX].partition(" ")[0].replace("/", " ")
-        connection = (context.peer(), caller, software)
+        connection = (incoming.peer, caller, software)
         task = asyncio.current_task()
         assert task is not None
         self._streams[connection] += 1

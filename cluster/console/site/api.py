@@ -13,7 +13,7 @@ from ottla.cluster.console.site.request_slots import RequestSlots
 from ottla.cluster.console.site.session_routes import SESSION_PATH, SessionRoutes
 from ottla.cluster.console.site.streamed_responses import StreamedResponse
 from ottla.cluster.console.site.visitor import ConsoleVisitor, SiteParts
-from ottla.cluster.grpc_server.open_calls import OpenCalls
+from ottla.cluster.listeners.http.open_calls import OpenCalls
 from ottla.cluster.listeners.http.peer import HttpPeer
 from ottla.cluster.listeners.http.router import JSON, HttpRequest, HttpResponse, refusal
 from ottla.cluster.listeners.listener_security import ListenerSecurity

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from ottla.cluster.grpc_server.errors import status_code
+from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.http.connect_errors import HTTP_STATUS
 from ottla.errors import ErrorCode, OttlaError
 

@@ -14,7 +14,7 @@ from ottla.cluster.console.site.browser_policy import DATA_HEADERS
 from ottla.cluster.console.site.compression import GZIP_HEADER, GzipBody
 from ottla.cluster.console.site.errors import ApiFailure
 from ottla.cluster.console.site.visitor import ConsoleVisitor
-from ottla.cluster.grpc_server.open_calls import OpenCalls
+from ottla.cluster.listeners.http.open_calls import OpenCalls
 from ottla.cluster.listeners.http.peer import HttpPeerError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.common.clock import Clock

@@ -2,14 +2,12 @@
 
 import asyncio
 from collections.abc import Awaitable
-from functools import cached_property
-from typing import Any, cast
+from typing import cast
 
-import grpc.aio
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
-from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_transport.server_call import IncomingCall
 from ottla.cluster.limits.call_throttle import CallThrottle
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.limits.request_decoding import decode_request
@@ -42,40 +40,35 @@ class RequestIdRequiredError(OttlaError):
 class Call:
     """A call whose client is identified."""
 
-    def __init__(self, caller: Caller, context: Context) -> None:
+    def __init__(self, caller: Caller, incoming: IncomingCall) -> None:
         self.caller = caller
-        self._context = context
+        self._incoming = incoming
 
     def peer(self) -> str:
-        """Return the address of the connection, such as "ipv4:127.0.0.1:50000"."""
-        return self._context.peer()
+        """Return the name of the connection, such as "127.0.0.1:50000"."""
+        return self._incoming.peer
 
     def time_remaining(self) -> float | None:
         """Return the seconds until the deadline; None without one."""
-        return self._context.time_remaining()
+        return self._incoming.time_remaining()
 
     def refuse_repeat_without_id(self, request_id: str) -> None:
         """Raise RequestIdRequiredError if a request of this call could store its records a second time."""
-        if not request_id and self._is_repeated:
+        # The client's gRPC library says whether its retry policy has sent this call before (gRFC A6).
+        if not request_id and self._incoming.header(b"grpc-previous-rpc-attempts") not in ("", "0"):
             raise RequestIdRequiredError(
                 "gRPC has repeated this call, whose request has no request_id, and an earlier attempt may have stored "
                 "its records: set request_id to a new UUID for each request, so that a repeat stores them only once"
             )
-
-    @cached_property
-    def _is_repeated(self) -> bool:
-        """Whether the client's gRPC library has sent this call before, by its retry policy (gRFC A6)."""
-        metadata: Any = self._context.invocation_metadata() or ()
-        return any(key == "grpc-previous-rpc-attempts" and value != "0" for key, value in metadata)
 
 
 class Stream[RequestT: Message, ResponseT: Message](Call):
     """Reads and writes the messages of a stream, and pauses while the client is above its quota."""
 
     def __init__(
-        self, caller: Caller, context: Context, method: Method, quotas: ClientQuotas, slot: StreamSlot
+        self, caller: Caller, incoming: IncomingCall, method: Method, quotas: ClientQuotas, slot: StreamSlot
     ) -> None:
-        super().__init__(caller, context)
+        super().__init__(caller, incoming)
         self.slot = slot
         """Counts the stream's memory."""
         self._method = method
@@ -109,11 +102,14 @@ class Stream[RequestT: Message, ResponseT: Message](Call):
         has_quota = (is_first or self._is_producer) and not self._quotas.is_empty
         if has_quota:
             await self._throttle.wait_for_quota()
-        data = await (self.read_first_bytes() if is_first and not self._is_producer else self._context.read())
-        if data is grpc.aio.EOF:
-            return None
         try:
-            request = await decode_request(self._method.request_type, data, self._method.max_bytes)
+            is_timed = is_first and not self._is_producer
+            data = await (self.read_first_bytes() if is_timed else self._incoming.read(self._method.max_bytes))
+            if data is None:
+                return None
+            request = await decode_request(self._method.request_type, data)
+        except FirstMessageTimeoutError:
+            raise
         except OttlaError as error:
             self._decoding_error = error.with_traceback(None)
             return None
@@ -124,8 +120,8 @@ class Stream[RequestT: Message, ResponseT: Message](Call):
             self._throttle.charge_message(PRODUCER_BYTE_RATE, request)
         return cast("RequestT", request)
 
-    async def read_first_bytes(self) -> Any:
-        """Return the first request without decoding it, or gRPC's EOF. Raises FirstMessageTimeoutError."""
+    async def read_first_bytes(self) -> bytes | None:
+        """Return the first request without decoding it. Raises FirstMessageTimeoutError, MessageTooLargeError."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(None) as deadline:
@@ -133,7 +129,7 @@ class Stream[RequestT: Message, ResponseT: Message](Call):
                     FIRST_MESSAGE_S - LAST_CHANCE_S, lambda: deadline.reschedule(loop.time() + LAST_CHANCE_S)
                 )
                 try:
-                    return await self._context.read()
+                    return await self._incoming.read(self._method.max_bytes)
                 finally:
                     timer.cancel()
         except TimeoutError:
@@ -142,24 +138,17 @@ class Stream[RequestT: Message, ResponseT: Message](Call):
                 "soon as the stream is open"
             ) from None
 
-    def expect_more(self) -> None:
-        """Let the next response share a write to the socket with the one after it. Only the burst server can do that.
-
-        Both must be ready: the client may get the first one only with the second, or with the end of the call.
-        """
-        if note := getattr(self._context, "expect_more", None):
-            note()
-
     def write(self, response: ResponseT) -> Awaitable[None]:
         """Send a response. The pause follows it, so that the next response is built with the newest ACLs."""
-        self._metrics.count_response(self._client, response, response.ByteSize())
+        data = response.SerializeToString()
+        self._metrics.count_response(self._client, response, len(data))
         if self._method.quota != CONSUMER_BYTE_RATE or self._quotas.is_empty:
-            return self._context.write(response)
-        return self._write_within_quota(response)
-
-    async def _write_within_quota(self, response: ResponseT) -> None:
+            return self._incoming.write(data)
         self._throttle.charge_message(CONSUMER_BYTE_RATE, response)
-        await self._context.write(response)
+        return self._write_within_quota(data)
+
+    async def _write_within_quota(self, data: bytes) -> None:
+        await self._incoming.write(data)
         self.is_throttled = True
         await self._throttle.wait_for_quota()
         self.is_throttled = False

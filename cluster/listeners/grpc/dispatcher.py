@@ -1,8 +1,7 @@
 """The steps of a call of ottla.v1, in their order. `table.py` says what each step does for each method.
 
-A node runs one of two gRPC servers: our burst server (`grpc_server/`), or grpc.aio's as a fallback. Both enter at
-`serve_unary` or `serve_stream`, and so do the simulator and the calls that a console forwards. The HTTP listener has
-its own logins, formats, metrics and status codes, and enters at `answer_request`.
+A gRPC listener enters at `serve_unary` or `serve_stream`, and so do the simulator and the calls that a console
+forwards. The HTTP listener has its own logins, formats, metrics and status codes, and enters at `answer_request`.
 
 Steps and handlers refuse a call by raising an OttlaError, which the last step sends to the client. A call is cancelled
 at any step when its client leaves or its deadline passes.
@@ -14,16 +13,17 @@ from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
-from ottla.cluster.grpc_server.admission import Queue
-from ottla.cluster.grpc_server.caller import Context
-from ottla.cluster.grpc_server.errors import abort
-from ottla.cluster.grpc_server.grpc_departures import until_caller_leaves
+from ottla.cluster.grpc_transport.headers import StatusError
+from ottla.cluster.grpc_transport.server_call import IncomingCall
+from ottla.cluster.limits.call_queue import Origin
 from ottla.cluster.limits.call_throttle import DELAY_MAX_S, CallThrottle
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.limits.request_bounds import check_entries, check_nested_limits
 from ottla.cluster.limits.request_decoding import decode_request
 from ottla.cluster.limits.stream_limiter import StreamLimiter
+from ottla.cluster.listeners.grpc.admission import Queue, Queues
 from ottla.cluster.listeners.grpc.calls import Call, Stream
+from ottla.cluster.listeners.grpc.errors import call_status
 from ottla.cluster.listeners.grpc.full_disks import FullDisks, name_in_error, name_in_response
 from ottla.cluster.listeners.grpc.guards import CallHandler
 from ottla.cluster.listeners.grpc.logins import Logins
@@ -31,7 +31,7 @@ from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_
 from ottla.cluster.listeners.grpc.table import Limits, Method, NoGuard
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import RequestAccess
-from ottla.cluster.security.caller import Caller
+from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.errors import OttlaError
 
 UnaryHandler = Callable[[Any, Call], Coroutine[Any, Any, Message]]
@@ -50,8 +50,11 @@ class Dispatcher:
         streams: StreamLimiter,
         metrics: CallMetrics | None = None,
         full_disks: FullDisks = tuple,
+        *,
+        queues: Queues | None = None,
     ) -> None:
-        """A node's gRPC listeners share `capacity` and `streams`."""
+        """A node's gRPC listeners share `capacity` and `streams`. Without `queues`, no call waits for its turn."""
+        self._queues = queues or {}
         self.streams = streams
         self._authorizer = authorizer
         self._quotas = quotas
@@ -59,28 +62,34 @@ class Dispatcher:
         self._metrics = metrics or NO_METRICS
         self._full_disks = full_disks
 
-    async def serve_unary(self, logins: Logins, method: Method, handler: UnaryHandler, context: Context) -> Message:
+    async def serve_unary(self, logins: Logins, method: Method, handler: UnaryHandler, incoming: IncomingCall) -> bytes:
         """Serve a call with one request and one response."""
-        client = request = None
+        client = request = ticket = None
         try:
             # 1. Login. It comes first, so that the node never reads the request of a stranger.
-            caller, login = await logins.log_in_call(method.name, context)
-            client = self._metrics.count_call(caller, context)
+            caller, login = await logins.log_in_call(method.name, incoming)
+            client = self._metrics.count_call(caller, incoming)
 
-            # 2. Admission. On the burst server, this read waits for the call's turn in `method.queue`. If the node is
-            # overloaded, the server itself ends the call: here, or before the login if it can already tell.
-            data = await context.read()
+            # 2. Admission: the call waits for its turn. If the node is overloaded, it ends here with a StatusError.
+            if (queue := self._queues.get(method.queue)) is not None:
+                owner = incoming.peer if caller.principal == ANONYMOUS else caller.principal
+                origin, size = Origin(incoming.client, incoming.peer, owner), await incoming.next_size() or 0
+                ticket = queue.join(incoming, origin, size)
+                await ticket.wait_for_turn()
 
             # 3. Decoding, unless the request is too large. The bytes are freed, because the call may take long.
-            request = await decode_request(method.request_type, data, method.max_bytes)
-            self._metrics.count_received(client, len(data))
+            data = await incoming.read(method.max_bytes)
+            request = await decode_request(method.request_type, data)
+            if ticket is not None and method.queue is Queue.LONG_POLL:
+                ticket.leave()
+            self._metrics.count_received(client, len(data or b""))
             del data
 
             # 4. Limits, 5. quota, 6. authorization and 7. handler follow below. The queue counts neither a long poll
             # nor a response that its client does not read, so these count like streams. A long poll also ends
             # with its user's password, as a stream does.
             self.streams.check_unread_responses(caller.principal)
-            call = Call(caller, context)
+            call = Call(caller, incoming)
             slot = self.streams.open_slot(caller.principal) if method.queue is Queue.LONG_POLL else None
             try:
                 async with logins.session(caller, login) if slot is not None and login.user else nullcontext():
@@ -92,15 +101,18 @@ class Dispatcher:
                     slot.close()
 
             # 8. Metrics: the response with the errors of its items, or else the error of steps 2 to 7.
-            size = response.ByteSize()
-            self.streams.count_response(caller.principal, size)
-            self._metrics.count_response(client, response, size)
+            data = response.SerializeToString()
+            self.streams.count_response(caller.principal, len(data))
+            self._metrics.count_response(client, response, len(data))
         except OttlaError as error:
             if client is not None:
                 self._metrics.count_error(client, error, topic_of(request))
             # 9. Translation of errors, to a gRPC status with details.
-            await abort(context, error)
-        return response
+            raise StatusError(call_status(error)) from None
+        finally:
+            if ticket is not None:
+                ticket.leave()
+        return data
 
     async def answer_request(self, method: Method, caller: Caller, request: Message, handler: CallHandler) -> Message:
         """Return the response to a decoded request, for gRPC and for HTTP. Raises OttlaError."""
@@ -134,13 +146,15 @@ class Dispatcher:
             name_in_response(response, node_ids)
         return response
 
-    async def serve_stream(self, logins: Logins, method: Method, handler: StreamHandler, context: Context) -> None:
+    async def serve_stream(
+        self, logins: Logins, method: Method, handler: StreamHandler, incoming: IncomingCall
+    ) -> None:
         """Serve a call with a stream of responses. It waits in no queue, because it may stay open for days."""
         client = stream = None
         try:
             # 1. Login.
-            caller, login = await logins.log_in_call(method.name, context)
-            client = self._metrics.count_call(caller, context)
+            caller, login = await logins.log_in_call(method.name, incoming)
+            client = self._metrics.count_call(caller, incoming)
 
             async with AsyncExitStack() as held:
                 # 2. Memory, and the session, which ends the stream when the credentials expire or are revoked.
@@ -148,22 +162,20 @@ class Dispatcher:
                 await held.enter_async_context(logins.session(caller, login))
 
                 # 3. Quota and 4. decoding, for each message: the stream does these when the handler reads or writes.
-                stream = Stream[Message, Message](caller, context, method, self._quotas, slot)
+                stream = Stream[Message, Message](caller, incoming, method, self._quotas, slot)
                 stream.count_messages(self._metrics, client)
 
                 if method.limits is not Limits.BY_HANDLER:
                     # The only request takes steps 3 to 7 of a unary call instead.
-                    request = await decode_request(
-                        method.request_type, await stream.read_first_bytes(), method.max_bytes
-                    )
+                    request = await decode_request(method.request_type, await stream.read_first_bytes())
                     await self.answer_request(method, caller, request, lambda allowed: handler(allowed, stream))
                     return
 
                 # 5. Metrics: the open stream now, and its error when it ends.
-                self._metrics.count_stream(caller, context)
+                self._metrics.count_stream(caller, incoming)
 
                 # 6. Handler. It checks limits and rights for each message, because a right may end at any time.
-                await until_caller_leaves(handler(stream))
+                await handler(stream)
                 # The handler took an invalid message for the end, so that it could answer the earlier ones.
                 stream.raise_decoding_error()
         except OttlaError as error:
@@ -172,7 +184,7 @@ class Dispatcher:
             # 7. Translation of errors, to a gRPC status with details.
             if stream is not None:
                 name_in_error(error, self._full_disks())
-            await abort(context, error)
+            raise StatusError(call_status(error)) from None
 
 
 class Capacity(Protocol):

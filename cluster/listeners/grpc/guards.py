@@ -5,8 +5,8 @@ from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.kind import CONSUMER
-from ottla.cluster.grpc_server.errors import to_proto
 from ottla.cluster.listeners.assignments import visible_assignment
+from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER, RequestAccess, Resource
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID

@@ -8,7 +8,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
-from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_transport.server_call import IncomingCall
 from ottla.cluster.security.caller import Caller
 from ottla.errors import OttlaError
 
@@ -18,14 +18,14 @@ NOBODY: ClientKey = ("", "", "", "")
 class CallMetrics:
     """Counts nothing; the console has a subclass that does. Handlers measure durations and topics themselves."""
 
-    def count_call(self, _caller: Caller, _context: Context, /) -> ClientKey:
+    def count_call(self, _caller: Caller, _incoming: IncomingCall, /) -> ClientKey:
         """Count a gRPC call as a request, and return its client."""
         return NOBODY
 
     def count_received(self, client: ClientKey, size: int, requests: int = 0) -> None:
         """Count bytes from a client, and the requests that `count_call` does not see."""
 
-    def count_stream(self, caller: Caller, context: Context) -> None:
+    def count_stream(self, caller: Caller, incoming: IncomingCall) -> None:
         """Count a stream until the task that serves it ends."""
 
     def count_response(self, client: ClientKey, response: Message, size: int) -> None:

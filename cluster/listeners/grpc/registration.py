@@ -1,110 +1,69 @@
-"""Connects a gRPC server to the dispatcher and the handlers.
+"""Finds the handler for each path of a gRPC listener: the methods of ottla.v1, and gRPC's own services."""
 
-gRPC reads the request of a unary call before it runs the method. So every method is registered as one that takes a
-stream of bytes, which looks the same to clients, and the dispatcher reads and decodes after the login.
-
-Only generic handlers are used: for every call, grpc.aio's server waits for all registered methods at once.
-"""
-
-from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import closing
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import closing, suppress
 from functools import partial
-from typing import Any
+from typing import NoReturn
 
-import grpc
-import grpc.aio
-from google.protobuf.message import Message
-from google.protobuf.message_factory import GetMessageClass
-from grpc_health.v1 import health, health_pb2
-from grpc_reflection.v1alpha import reflection, reflection_pb2
+from grpc import StatusCode
 
-from ottla.cluster.grpc_server.caller import Context
-from ottla.cluster.grpc_server.errors import abort
-from ottla.cluster.grpc_server.method_handlers import HandlerFunction, run_handler
-from ottla.cluster.limits.request_decoding import decode_request
+from ottla.cluster.grpc_transport import health, reflection
+from ottla.cluster.grpc_transport.headers import Status, StatusError
+from ottla.cluster.grpc_transport.server_call import Handler, IncomingCall, ServerCall
 from ottla.cluster.limits.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
-from ottla.cluster.listeners.grpc.logins import Logins
-from ottla.cluster.listeners.grpc.table import METHODS, STANDARD_REQUEST_BYTES_MAX
+from ottla.cluster.listeners.grpc.errors import call_status
+from ottla.cluster.listeners.grpc.logins import Logins, SecureLogins
+from ottla.cluster.listeners.grpc.table import METHODS, SERVICES
+from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.errors import OttlaError
 
+RpcHandlers = dict[str, Callable[[IncomingCall], Awaitable[bytes | None]]]
+UNKNOWN_METHOD = Status(StatusCode.UNIMPLEMENTED, "Method not found!")
 
-def rpc_handlers(services: Iterable[object], dispatcher: Dispatcher, logins: Logins) -> list[grpc.GenericRpcHandler]:
-    """Return a server's handlers for the capitalized methods of `services`. Raises KeyError for one without a row."""
-    by_service = defaultdict[str, dict[str, Any]](dict)
+
+def rpc_handlers(services: Iterable[object], dispatcher: Dispatcher, logins: Logins) -> RpcHandlers:
+    """Return the handlers for the capitalized methods of `services`. Raises KeyError for one without a row."""
+    handlers: RpcHandlers = {}
     for service in services:
         for method in (METHODS[name] for name in dir(service) if name[0].isupper()):
-            descriptor, handler = method.descriptor, getattr(service, method.name)
-            steps = dispatcher.serve_stream if descriptor.server_streaming else dispatcher.serve_unary
-            kind: Any = (
-                grpc.stream_stream_rpc_method_handler
-                if descriptor.server_streaming
-                else grpc.stream_unary_rpc_method_handler
-            )
-            serve = _without_cycles(partial(steps, logins, method, handler))
-            encode = GetMessageClass(descriptor.output_type).SerializeToString
-            by_service[descriptor.containing_service.full_name][method.name] = kind(serve, None, encode)
-    return [grpc.method_handlers_generic_handler(name, methods) for name, methods in by_service.items()]
+            steps = dispatcher.serve_stream if method.descriptor.server_streaming else dispatcher.serve_unary
+            handlers[method.path] = partial(steps, logins, method, getattr(service, method.name))
+    return handlers
 
 
-def reflection_handler(services: Iterable[str], logins: Logins, streams: StreamLimiter) -> grpc.GenericRpcHandler:
-    """Return gRPC's reflection service, which needs a login but no rights."""
-    name = "ServerReflectionInfo"
-    servicer = reflection.aio.ReflectionServicer((*services, reflection.SERVICE_NAME))
+def standard_handlers(states: health.Health, logins: Logins, streams: StreamLimiter) -> dict[str, Handler]:
+    """Return gRPC's health service, which needs no login, and its reflection, which needs a login but no rights."""
+    descriptions = reflection.Reflection((*SERVICES, health.SERVICE))
 
-    async def serve(context: Context) -> None:
-        try:
-            caller, login = await logins.log_in_call(name, context)
-            with closing(streams.open_slot(caller.principal)):
-                async with logins.session(caller, login):
-                    await run_handler(servicer.ServerReflectionInfo, _reflection_requests(context), context)
-        except OttlaError as error:
-            await abort(context, error)
+    async def without_login(handler: Handler, call: ServerCall) -> bytes | None:
+        if isinstance(logins, SecureLogins) and logins.security.requires_login:
+            logins.count_call_without_login(call)
+        return await handler(call)
 
-    handler: Any = grpc.stream_stream_rpc_method_handler(
-        _without_cycles(serve), None, reflection_pb2.ServerReflectionResponse.SerializeToString
-    )
-    return grpc.method_handlers_generic_handler(reflection.SERVICE_NAME, {name: handler})
+    async def describe(call: ServerCall) -> None:
+        caller, login = await logins.log_in_call(reflection.METHOD, call)
+        with closing(streams.open_slot(caller.principal)):
+            async with logins.session(caller, login):
+                await descriptions.describe(call)
 
-
-async def _reflection_requests(context: Context) -> AsyncIterator[Message]:
-    while (data := await context.read()) is not grpc.aio.EOF:
-        yield await decode_request(reflection_pb2.ServerReflectionRequest, data, STANDARD_REQUEST_BYTES_MAX)
-
-
-def health_handler(states: health.aio.HealthServicer) -> grpc.GenericRpcHandler:
-    """Return gRPC's health service, for a listener without logins."""
-
-    async def serve(function: HandlerFunction, context: Context) -> object:
-        kind = health_pb2.HealthCheckRequest
-        try:
-            request = await decode_request(kind, await context.read(), STANDARD_REQUEST_BYTES_MAX)
-        except OttlaError as error:
-            await abort(context, error)
-        return await run_handler(function, request, context)
-
-    encode = health_pb2.HealthCheckResponse.SerializeToString
-    methods: Any = {
-        "Check": grpc.stream_unary_rpc_method_handler(_without_cycles(partial(serve, states.Check)), None, encode),
-        "Watch": grpc.stream_stream_rpc_method_handler(_without_cycles(partial(serve, states.Watch)), None, encode),
+    handlers: dict[str, Handler] = {
+        f"/{health.SERVICE}/Check": partial(without_login, states.check),
+        f"/{health.SERVICE}/Watch": partial(without_login, states.watch),
+        **dict.fromkeys(reflection.PATHS, describe),
     }
-    return grpc.method_handlers_generic_handler(health.SERVICE_NAME, methods)
+    return {path: partial(_translate_errors, handler) for path, handler in handlers.items()}
 
 
-def _without_cycles(serve: Callable[[Context], Awaitable[object]]) -> Callable[[object, Context], Awaitable[object]]:
-    """Wrap a method so that an aborted call does not keep its traceback.
+async def refuse_unknown_method(logins: Logins, call: ServerCall) -> NoReturn:
+    """Refuse a call, but check its login first, so that a flood counts."""
+    with suppress(LoginFailedError, LoginUnavailableError):
+        await logins.log_in_call("", call)
+    raise StatusError(UNKNOWN_METHOD)
 
-    gRPC stores the exception in the call's context. The traceback would refer to the context and the request and thus
-    form a reference cycle, which a node's garbage collector may not visit for an hour.
-    """
 
-    async def serve_call(requests: object, context: Context) -> object:
-        try:
-            return await serve(context)
-        except grpc.aio.AbortError as error:
-            del requests, context
-            error.__context__ = None
-            raise error.with_traceback(None)  # noqa: B904 - it is the same exception
-
-    return serve_call
+async def _translate_errors(handler: Handler, call: ServerCall) -> bytes | None:
+    try:
+        return await handler(call)
+    except OttlaError as error:
+        raise StatusError(call_status(error)) from None

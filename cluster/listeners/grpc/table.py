@@ -13,8 +13,8 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ottla.cluster.grpc_server.admission import Queue
 from ottla.cluster.listeners.grpc import guards
+from ottla.cluster.listeners.grpc.admission import Queue
 from ottla.cluster.settings.memory_shares import LARGEST_REQUEST_BYTES
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
 from ottla.v1 import admin_pb2, groups_pb2, log_pb2, messaging_pb2
@@ -34,8 +34,6 @@ MEDIUM = 8 << 20
 """For lists of topics, partitions or ack ids, whose entries are short."""
 LARGE = LARGEST_REQUEST_BYTES
 """For records, and for lists of long strings. Enough for a batch with its envelope and for several partitions."""
-STANDARD_REQUEST_BYTES_MAX = 32 << 10
-"""For gRPC's own services, reflection and health, whose requests contain only a name."""
 
 
 class Limits(enum.Enum):
@@ -76,7 +74,7 @@ class Method:
     http: bool = False
     """Whether the HTTP listener serves it as a unary call, too."""
     max_bytes: int = SMALL
-    """The largest request, or message of a stream. It is checked after decompression and before decoding."""
+    """The largest request, or message of a stream. It also applies after decompression."""
 
     @property
     def descriptor(self) -> MethodDescriptor:
@@ -190,8 +188,3 @@ _ROWS = (
     Method("AlterUserScramCredentials", guards.whole_cluster, max_bytes=LARGE),
 )
 METHODS: Mapping[str, Method] = {method.name: method for method in _ROWS}
-
-
-def queue_of(name: str) -> Queue:
-    """Return a method's queue. gRPC's own services have none: a refused health check could get the node restarted."""
-    return METHODS[name].queue if name in METHODS else Queue.NONE

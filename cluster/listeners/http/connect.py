@@ -15,12 +15,11 @@ import grpc
 from google.protobuf.message import Message
 
 from ottla.cluster.client_traffic import ClientKey
-from ottla.cluster.grpc_server.admission import Queue
-from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.limits.item_limits import Body
 from ottla.cluster.limits.quota_buckets import ClientQuotas
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.limits.stream_limiter import StreamLimiter
+from ottla.cluster.listeners.grpc.admission import Queue
 from ottla.cluster.listeners.grpc.dispatcher import Capacity, Dispatcher
 from ottla.cluster.listeners.grpc.full_disks import FullDisks
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS, CallMetrics, topic_of
@@ -28,6 +27,7 @@ from ottla.cluster.listeners.grpc.table import METHODS, Method
 from ottla.cluster.listeners.http.connect_errors import STREAMS_NEED_GRPC, failure, refused
 from ottla.cluster.listeners.http.errors import BusyError, DeadlineExceededError
 from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, unzipped
+from ottla.cluster.listeners.http.open_calls import OpenCalls
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller

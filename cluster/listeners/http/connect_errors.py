@@ -9,7 +9,7 @@ import msgspec
 from google.protobuf import json_format
 from google.protobuf.any_pb2 import Any as AnyMessage
 
-from ottla.cluster.grpc_server.errors import status_code, status_of
+from ottla.cluster.listeners.grpc.errors import status_code, status_of
 from ottla.cluster.listeners.http.router import HttpResponse
 from ottla.errors import OttlaError
 

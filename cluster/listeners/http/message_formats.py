@@ -11,8 +11,8 @@ from google.protobuf import json_format
 from google.protobuf.message import DecodeError, Message
 
 from ottla.cluster.limits.item_limits import Body, TooManyItemsError, check_json, check_proto
-from ottla.cluster.listeners.grpc.server import MAX_MESSAGE_BYTES
 from ottla.cluster.listeners.http.json_messages import read_json
+from ottla.cluster.settings.memory_shares import LARGEST_REQUEST_BYTES
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 JSON_BYTES_MAX = 8 << 20
@@ -23,7 +23,7 @@ class ProtobufFormat:
     """Binary protobuf, as over gRPC."""
 
     content_type = "application/proto"
-    max_bytes = MAX_MESSAGE_BYTES
+    max_bytes = LARGEST_REQUEST_BYTES
 
     def read[M: Message](self, kind: type[M], body: Body) -> M:
         """Decode a message. Raises InvalidRequestError, TooManyItemsError."""

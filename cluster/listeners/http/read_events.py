@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 import grpc
 
 from ottla.cluster.client_traffic import ClientKey
-from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.limits.send_budget import Reservation
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.limits.stream_limiter import TooManyStreamsError
@@ -28,6 +27,7 @@ from ottla.cluster.listeners.http.errors import BusyError
 from ottla.cluster.listeners.http.json_messages import read_query
 from ottla.cluster.listeners.http.logins import login_refusal, presented_credentials
 from ottla.cluster.listeners.http.message_formats import JsonFormat
+from ottla.cluster.listeners.http.open_calls import OpenCalls
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.listeners.listener_security import ListenerSecurity

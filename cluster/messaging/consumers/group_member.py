@@ -7,7 +7,6 @@ from contextlib import nullcontext, suppress
 from typing import Protocol
 
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.grpc_server.grpc_departures import without_cycles
 from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient, MemberRef
 from ottla.cluster.messaging.consumers.member_protocol import (
@@ -18,6 +17,7 @@ from ottla.cluster.messaging.consumers.member_protocol import (
 )
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.security.caller import Caller
+from ottla.common.concurrency import without_cycles
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse

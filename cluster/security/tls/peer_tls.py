@@ -3,7 +3,6 @@
 import ssl
 from contextlib import suppress
 
-import grpc
 import msgspec
 from cryptography import x509
 
@@ -47,11 +46,6 @@ class PeerTls(ListenerTls):
     def key_material(self) -> KeyMaterial:
         """The current key and certificates."""
         return self._loaded.material
-
-    def grpc_channel_credentials(self) -> grpc.ChannelCredentials:
-        """Return the current credentials for a new channel."""
-        material = self._loaded.material
-        return grpc.ssl_channel_credentials(material.trusted_pem, material.key_pem, material.chain_pem)
 
     async def renew_certificates(self, settings: TlsSettings | None = None) -> None:
         """Use changed files, or these new settings, for new connections. If they are invalid, nothing changes."""
@@ -108,6 +102,7 @@ def _client_context(material: KeyMaterial) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.hostname_checks_common_name = False
+    context.set_alpn_protocols(["h2"])
     material.load_into(context)
     return context
 

@@ -7,11 +7,11 @@ spec:
     matchLabels: {app.kubernetes.io/name: ottla}
   policyTypes: [Ingress]
   ingress:
-    # Both peer ports are only for the other nodes.
+    # The peer port is only for the other nodes.
     - from:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: ottla}
-      ports: [{port: 9190}, {port: 10190}]
+      ports: [{port: 9190}]
     # Clients and Prometheus run in this namespace, or in one with the label.
     - from:
         - podSelector: {}

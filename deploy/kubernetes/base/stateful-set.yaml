@@ -73,7 +73,6 @@ spec:
             - {name: grpc, containerPort: 9090}
             - {name: kafka, containerPort: 9092}
             - {name: peer, containerPort: 9190}
-            - {name: peer-control, containerPort: 10190}
           # A rollout continues only when this node is in sync again. It has an hour to catch up.
           startupProbe:
             httpGet: {path: /startupz, port: http}

@@ -17,9 +17,9 @@ from ottla.cluster.console.site.open_access import AnonymousAccess
 from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.console.site.paths import API
 from ottla.cluster.console.site.visitor import SiteParts
-from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.listeners.http.health import LivePage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
+from ottla.cluster.listeners.http.open_calls import OpenCalls
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.peer import HttpPeer
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter

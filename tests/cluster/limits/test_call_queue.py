@@ -7,70 +7,66 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.grpc_server.admission import QueueLimits
-from ottla.cluster.limits.call_queue import (
-    MAX_RESERVED_BYTES,
-    READING_S,
-    RUNNING_S,
-    STALLED_S,
-    CallQueue,
-    Decisions,
-    RefusalReason,
-)
+from ottla.cluster.grpc_transport.call_memory import CALL_BYTES
+from ottla.cluster.limits.call_queue import MAX_RESERVED_BYTES, RESERVATION_S, CallQueue, Origin, RefusalReason
+from ottla.cluster.listeners.grpc.admission import max_queued_calls
 from ottla.cluster.settings.memory_shares import divide_memory
 
 Call = tuple[str, int]
-"""The connection, as CLIENT or CLIENT@HOST, and a number."""
+"""The connection, as USER or USER@PORT, or without a login as HOST:PORT, and a number."""
 BUDGET_BYTES = 32 << 20
-READS = BUDGET_BYTES // MAX_RESERVED_BYTES
-READS_OF_ONE_CLIENT = 24
+LARGE_CALLS = BUDGET_BYTES // MAX_RESERVED_BYTES
+LARGE_OF_ONE_CLIENT = 24
+
+
+def origin_of(connection: str) -> Origin:
+    owner = connection.partition("@")[0]
+    return Origin(owner.partition(":")[0], connection, owner)
 
 
 class Queue(CallQueue[Call]):
-    """Reports the calls that were admitted on arrival with its next decisions."""
+    """Reports the calls that were admitted on arrival together with the next ones."""
 
     on_arrival = ()
 
-    def add_call(self, call, client_name, connection_name, now_s):
-        if super().add_call(call, client_name, connection_name, now_s):
+    def add_call(self, call, *details):
+        if super().add_call(call, *details):
             self.on_arrival += (call,)
 
     def admit_calls(self, now_s):
-        admitted, too_slow = super().admit_calls(now_s)
-        return Decisions([*vars(self).pop("on_arrival", ()), *admitted], too_slow)
+        return [*vars(self).pop("on_arrival", ()), *super().admit_calls(now_s)]
 
 
-def add_call(queue: Queue, call: Call, now_s: float = 0, max_wait_s: float = math.inf) -> bool:
-    if queue.find_refusal(call[0].partition("@")[0], max_wait_s) is not None:
-        assert queue.may_refuse
+def add_call(queue, call, now_s=0.0, timeout_s=math.inf, size=MAX_RESERVED_BYTES):
+    if queue.find_refusal(origin := origin_of(call[0]), timeout_s / 4) is not None:
         return False
-    queue.add_call(call, call[0].partition("@")[0], call[0], now_s)
+    queue.add_call(call, origin, size, now_s, now_s + timeout_s)
     return True
 
 
-def add_calls(queue: Queue, client: str, count: int) -> int:
-    return sum(add_call(queue, (client, number)) for number in range(count))
+def add_calls(queue, connection, count, size=MAX_RESERVED_BYTES):
+    return sum(add_call(queue, (connection, number), size=size) for number in range(count))
 
 
 def test_a_flood_leaves_room_for_the_next_client() -> None:
-    queue = Queue(1000, 100, BUDGET_BYTES)
+    queue = Queue(1000, BUDGET_BYTES)
     add_calls(queue, "flood", 500)
-    assert queue.admit_calls(0).admitted == [("flood", number) for number in range(READS_OF_ONE_CLIENT)]
+    assert queue.admit_calls(0) == [("flood", number) for number in range(LARGE_OF_ONE_CLIENT)]
     add_calls(queue, "other", 1)
-    assert queue.admit_calls(0).admitted == [("other", 0)]
+    assert queue.admit_calls(0) == [("other", 0)]
 
 
 def test_clients_take_turns() -> None:
-    queue = Queue(10_000, 100, BUDGET_BYTES)
-    clients = [str(number) for number in range(2 * READS)]
+    queue = Queue(10_000, BUDGET_BYTES)
+    clients = [str(number) for number in range(2 * LARGE_CALLS)]
     for client in clients:
         add_calls(queue, client, 1000 if client == "0" else 5)
-    for call in queue.admit_calls(0).admitted:
+    for call in queue.admit_calls(0):
         queue.remove_call(call)
         add_call(queue, (call[0], -1 - call[1]))
     served = Counter[str]()
     for _ in range(6):
-        admitted = queue.admit_calls(0).admitted
+        admitted = queue.admit_calls(0)
         served.update(client for client, _ in admitted)
         for call in admitted:
             queue.remove_call(call)
@@ -78,88 +74,67 @@ def test_clients_take_turns() -> None:
 
 
 def test_a_full_queue_refuses_only_the_clients_that_have_filled_it() -> None:
-    queue = Queue(100, 100, BUDGET_BYTES)
+    queue = Queue(100, BUDGET_BYTES)
     assert add_calls(queue, "flood", 500) == 100
     assert add_calls(queue, "second flood", 500) == 13
-    assert queue.find_refusal("flood", math.inf) is RefusalReason.FULL
+    assert queue.find_refusal(origin_of("flood"), math.inf) is RefusalReason.FULL
     assert add_calls(queue, "other", 5) == 5
     assert sum(add_calls(queue, f"new {number}", 1) for number in range(100)) == 82
 
 
-def test_small_requests_make_room_at_once_and_large_ones_when_they_are_answered() -> None:
-    for size, running in ((1000, 100), (MAX_RESERVED_BYTES, READS_OF_ONE_CLIENT), (30 << 20, READS_OF_ONE_CLIENT)):
-        queue, count = Queue(1000, 100, BUDGET_BYTES), 0
-        add_calls(queue, "client", 100)
-        while admitted := queue.admit_calls(0).admitted:
-            count += len(admitted)
-            for call in admitted:
-                queue.note_request(call, size, 0, math.inf)
-        assert count == running
+@pytest.mark.parametrize(("first", "second", "admitted"), [("anna@1", "anna@2", 0), ("host:1", "host:2", 5)])
+def test_a_share_of_a_full_queue_belongs_to_a_user_or_else_to_a_connection(first, second, admitted):
+    queue = Queue(100, BUDGET_BYTES)
+    assert (add_calls(queue, first, 500), add_calls(queue, second, 5)) == (100, admitted)
+
+
+def test_without_logins_hosts_take_turns_and_then_their_connections():
+    queue = Queue(10_000, BUDGET_BYTES)
+    for number in range(LARGE_CALLS):
+        add_call(queue, (str(number), 0))
+    call, served = queue.admit_calls(0)[0], Counter()
+    for connection, count in {"a:1": 1000, "a:2": 10, "a:3": 10, "b:1": 100}.items():
+        add_calls(queue, connection, count)
+    for _ in range(24):
+        queue.remove_call(call)
+        (call,) = queue.admit_calls(0)
+        served[call[0]] += 1
+    assert served == {"a:1": 4, "a:2": 4, "a:3": 4, "b:1": 12}
+
+
+def test_a_long_wait_refuses_only_the_connection_that_has_caused_it():
+    queue = Queue(10_000, BUDGET_BYTES)
+    add_calls(queue, "host:flood", 500)
+    add_calls(queue, "host:modest", 1)
+    queue.admit_calls(0)
+    assert ("host:modest", 0) in queue.admit_calls(RESERVATION_S)
+    refusals = [queue.find_refusal(origin_of(f"host:{port}"), RESERVATION_S / 2) for port in ("flood", "modest", "new")]
+    assert refusals == [RefusalReason.DEADLINE, None, None]
+
+
+@pytest.mark.parametrize(
+    ("size", "running"), [(1000, 100), (MAX_RESERVED_BYTES, LARGE_OF_ONE_CLIENT), (30 << 20, LARGE_OF_ONE_CLIENT)]
+)
+def test_many_small_requests_run_at_a_time_and_few_large_ones(size, running):
+    queue = Queue(1000, BUDGET_BYTES)
+    add_calls(queue, "client", 100, size)
+    assert len(queue.admit_calls(0)) == running
 
 
 def test_calls_that_get_no_answer_block_others_only_for_a_while() -> None:
-    queue = Queue(1000, 100, BUDGET_BYTES)
-    for number in range(READS + 1):
+    queue = Queue(1000, BUDGET_BYTES)
+    for number in range(LARGE_CALLS + 1):
         add_call(queue, (str(number), 0), 5)
-    for call in queue.admit_calls(5).admitted:
-        queue.note_request(call, MAX_RESERVED_BYTES, 5, math.inf)
-    assert (queue.admit_calls(5.5).admitted, queue.next_expiry_s) == ([], 5 + RUNNING_S)
-    assert (queue.admit_calls(5 + RUNNING_S).admitted, queue.next_expiry_s) == ([(str(READS), 0)], None)
-
-
-def test_slow_requests_that_fit_into_the_memory_are_not_refused_and_block_no_call_of_their_connection() -> None:
-    queue = Queue(1000, 100, BUDGET_BYTES)
-    add_calls(queue, "proxy", 100)
-    decisions = [queue.admit_calls(2 * step * READING_S) for step in range(5)]
-    assert [number for admitted, _ in decisions for _, number in admitted] == list(range(100))
-    add_call(queue, ("proxy", 100), 2 * STALLED_S)
-    assert queue.admit_calls(2 * STALLED_S) == ([("proxy", 100)], [])
-    assert len(queue) == 101
-
-
-def test_without_memory_stalled_requests_are_refused_first_and_then_the_newest_slow_ones() -> None:
-    queue, refused = Queue(1000, 3, MAX_RESERVED_BYTES), []
-    for number, now_s in enumerate([0, 1, *(STALLED_S + second for second in range(1, 6))]):
-        add_call(queue, ("proxy", number), now_s)
-        admitted, too_slow = queue.admit_calls(now_s)
-        assert admitted == [("proxy", number)]
-        refused += too_slow
-    assert refused == [("proxy", 0), ("proxy", 4), ("proxy", 5)]
-
-
-def test_a_slow_connection_does_not_get_the_calls_of_another_one_refused() -> None:
-    queue = Queue(1000, READS, BUDGET_BYTES)
-    add_calls(queue, "anna@slow", 200)
-    decisions = [queue.admit_calls(second) for second in range(3)]
-    add_calls(queue, "anna@other", 1)
-    decisions += [queue.admit_calls(second) for second in range(3, 6)]
-    assert ("anna@other", 0) in decisions[3].admitted
-    assert {connection for _, too_slow in decisions for connection, _ in too_slow} == {"anna@slow"}
-
-
-def test_slow_requests_are_bounded_and_the_oldest_ones_go_on_until_they_have_stalled() -> None:
-    queue, reading = Queue(1000, READS, BUDGET_BYTES), set[Call]()
-
-    def admit_calls(now_s: float) -> list[Call]:
-        admitted, too_slow = queue.admit_calls(now_s)
-        reading.update(admitted)
-        reading.difference_update(too_slow)
-        assert len(reading) <= 2 * READS
-        return admitted
-
-    for number in range(10 * READS):
-        add_calls(queue, str(number), 1)
-    first, *_ = (admit_calls(2 * step * READING_S) for step in range(6))
-    assert reading >= set(first)
-    admit_calls(2 * STALLED_S)
-    assert reading.isdisjoint(first)
+    assert len(queue.admit_calls(5)) == LARGE_CALLS
+    assert (queue.admit_calls(5.5), queue.next_expiry_s) == ([], 5 + RESERVATION_S)
+    assert (queue.admit_calls(5 + RESERVATION_S), queue.next_expiry_s) == ([(str(LARGE_CALLS), 0)], None)
 
 
 @pytest.mark.parametrize("clients", [1, 50])
 @pytest.mark.parametrize(("per_s", "timeout_s"), [(400, 2), (400, 0.5), (3000, 0.2), (3000, 2)])
 def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeout_s: float, clients: int) -> None:
     """The node answers one call in each step, and gets four."""
-    queue, max_wait_s = Queue(40_000, 100, BUDGET_BYTES), timeout_s / 4
+    queue, max_wait_s = Queue(40_000, BUDGET_BYTES), timeout_s / 4
     waiting: dict[Call, float] = {}
     running: deque[tuple[Call, float]] = deque()
     outcomes = Counter[str]()
@@ -168,13 +143,12 @@ def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeo
         if step == 2 * per_s:
             outcomes.clear()
         for number in range(4 * step, 4 * step + 4):
-            if add_call(queue, call := (str(number % clients), number), now_s, max_wait_s):
+            if add_call(queue, call := (str(number % clients), number), now_s, timeout_s, 1000):
                 waiting[call] = now_s
             else:
                 outcomes["refused at once"] += 1
-        for call in queue.admit_calls(now_s).admitted:
+        for call in queue.admit_calls(now_s):
             running.append((call, waiting.pop(call) + timeout_s))
-            queue.note_request(call, 1000, now_s, running[-1][1])
         while waiting and waiting[call := next(iter(waiting))] + max_wait_s < now_s:
             del waiting[call]
             queue.remove_call(call)
@@ -185,27 +159,23 @@ def test_an_overloaded_node_keeps_its_rate_and_answers_in_time(per_s: int, timeo
     assert outcomes["refused at once"] > per_s
 
 
-@given(st.lists(st.tuples(st.sampled_from(["add", "add", "read", "remove", "wait"]), st.integers(0, 99))))
+@given(st.lists(st.tuples(st.sampled_from(["add", "add", "remove", "wait"]), st.integers(0, 99))))
 def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple[str, int]]) -> None:
-    queue, now_s = Queue(8, 3, BUDGET_BYTES), 0.0
+    queue, now_s = Queue(8, 4 * MAX_RESERVED_BYTES), 0.0
     states: dict[Call, str] = {}
 
     def admit_calls() -> None:
-        admitted, too_slow = queue.admit_calls(now_s)
-        assert all(states.pop(call) == "reading" for call in too_slow)
+        admitted = queue.admit_calls(now_s)
         assert all(states[call] == "waiting" for call in admitted)
-        states.update(dict.fromkeys(admitted, "reading"))
+        states.update(dict.fromkeys(admitted, "running"))
 
     for position, (step, number) in enumerate(steps):
         call, chosen = (
             (f"{number % 3}@{number % 2}", position),
             list(states)[number % len(states)] if states else ("", 0),
         )
-        if step == "add" and add_call(queue, call, now_s):
+        if step == "add" and add_call(queue, call, now_s, number, number << 15):
             states[call] = "waiting"
-        elif step == "read" and states.get(chosen) == "reading":
-            queue.note_request(chosen, number << 15, now_s, number)
-            states[chosen] = "running"
         elif step == "remove":
             queue.remove_call(chosen)
             states.pop(chosen, None)
@@ -217,18 +187,12 @@ def test_every_call_is_admitted_once_and_leaves_nothing_behind(steps: list[tuple
         queue.remove_call(call)
         del states[call]
         admit_calls()
-    assert vars(queue) | {"_answers": None} == vars(Queue(8, 3, BUDGET_BYTES)) | {"_answers": None}
+    assert vars(queue) | {"_answers": None} == vars(Queue(8, 4 * MAX_RESERVED_BYTES)) | {"_answers": None}
 
 
 @given(st.integers(10, 1_000_000), st.integers(64 << 20, 1 << 40))
-def test_the_requests_of_a_full_queue_take_at_most_a_quarter_of_the_memory(max_calls: int, memory: int) -> None:
-    limits = QueueLimits.of(max_calls, divide_memory(None, memory, ()).grpc_queue)
-    assert min(max_calls, memory >> 18, 40_000) <= limits.max_calls <= min(max_calls, limits.max_pending_calls)
-    assert limits.max_pending_calls * limits.window_bytes <= memory // 4
-
-
-def test_a_larger_window_shortens_the_queue() -> None:
-    shares = divide_memory(2 << 30, 0, ()).grpc_queue
-    usual, distant = QueueLimits.of(40_000, shares), QueueLimits.of(40_000, shares, 1 << 20)
-    assert (usual.window_bytes, usual.max_calls, usual.max_pending_calls) == (64 << 10, 2048, 4096)
-    assert (distant.window_bytes, distant.max_calls, distant.max_pending_calls) == (1 << 20, 128, 256)
+def test_a_full_queue_takes_at_most_a_quarter_of_the_memory_for_calls(setting: int, memory: int) -> None:
+    shares = divide_memory(None, memory, ()).grpc
+    max_calls = max_queued_calls(setting, shares)
+    assert min(setting, memory >> 18, 25_000) <= max_calls <= setting
+    assert max_calls * CALL_BYTES <= shares.held_bytes // 4

@@ -12,66 +12,49 @@ import grpc.aio
 import pytest
 from google.protobuf.message import Message
 
-from ottla.cluster.grpc_server.method_handlers import find_handler, function_of
+from ottla.cluster.grpc_transport.headers import StatusError
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
 from ottla.cluster.listeners.grpc.registration import rpc_handlers
-from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import admin_pb2, groups_pb2
 from ottla.v1 import log_pb2 as pb
-from tests.support.dispatchers import open_dispatcher
+from tests.support.dispatchers import ScriptedCall, open_dispatcher
+from tests.support.grpc_servers import running_server
+from tests.support.tls_listeners import until
 
 
-class Context:
-    """Records how the call was aborted."""
-
-    code: grpc.StatusCode | None = None
-    details = ""
-    request = b""
-
-    def peer(self) -> str:
-        return "ipv4:127.0.0.1:50000"
-
-    async def read(self) -> bytes:
-        return self.request
-
-    async def abort(self, code: grpc.StatusCode, details: str, _metadata: object) -> None:
-        self.code, self.details = code, details
-        raise grpc.aio.AbortError
+def handlers_for(request: Message, handler: object) -> Any:
+    name = request.DESCRIPTOR.name.removesuffix("Request")
+    return rpc_handlers([SimpleNamespace(**{name: handler})], open_dispatcher(), AnonymousLogins("GRPC"))
 
 
-def serve(request: Message, handler: object, context: Context) -> Any:
-    """Return the coroutine that a server runs for a request."""
-    name, context.request = request.DESCRIPTOR.name.removesuffix("Request"), request.SerializeToString()
-    handlers = rpc_handlers([SimpleNamespace(**{name: handler})], open_dispatcher(), AnonymousLogins("GRPC"))
-    return function_of(find_handler(handlers, METHODS[name].path))(None, context)
+async def serve(request: Message, handler: object) -> Any:
+    (steps,) = handlers_for(request, handler).values()
+    return await steps(ScriptedCall([request]))
 
 
-def ask(entries: int, context: Context) -> int:
+def ask(entries: int) -> int:
     request = pb.ListOffsetsRequest(queries=[pb.OffsetQuery()] * entries)
-    echo = asyncio.run(serve(request, AsyncMock(side_effect=lambda read, _: read), context))
-    return len(echo.queries)
+    echo = asyncio.run(serve(request, AsyncMock(side_effect=lambda read, _: read)))
+    return len(pb.ListOffsetsRequest.FromString(echo).queries)
 
 
 def test_requests_within_the_limits_are_served() -> None:
-    assert ask(ENTRIES_MAX, Context()) == ENTRIES_MAX
+    assert ask(ENTRIES_MAX) == ENTRIES_MAX
 
 
 def test_a_request_above_a_limit_is_rejected_by_name() -> None:
-    context = Context()
-    with pytest.raises(grpc.aio.AbortError):
-        ask(ENTRIES_MAX + 1, context)
-    assert context.code is grpc.StatusCode.INVALID_ARGUMENT
-    assert "ListOffsetsRequest.queries has 10001 entries" in context.details
+    with pytest.raises(StatusError, match=r"ListOffsetsRequest\.queries has 10001 entries") as caught:
+        ask(ENTRIES_MAX + 1)
+    assert caught.value.status.code is grpc.StatusCode.INVALID_ARGUMENT
 
 
 def refusal(request: Message) -> str:
-    context = Context()
     try:
-        asyncio.run(serve(request, AsyncMock(return_value=pb.ProduceResponse()), context))
-    except grpc.aio.AbortError:
-        return context.details
+        asyncio.run(serve(request, AsyncMock(return_value=pb.ProduceResponse())))
+    except StatusError as error:
+        return error.status.message
     return "served"
 
 
@@ -103,36 +86,25 @@ def test_the_bounds_do_not_limit_record_size() -> None:
 
 
 @pytest.mark.parametrize("request_type", [pb.ProduceRequest, pb.StreamProduceRequest])
-def test_an_aborted_call_leaves_nothing_to_the_garbage_collector(request_type: type[Message]) -> None:
-    """gRPC keeps the exception in the call's context. Each refused request of 20 MB stayed in memory for an hour."""
+async def test_a_refused_call_leaves_nothing_to_the_garbage_collector(request_type: type[Message]) -> None:
+    """Each refused request of 20 MB would stay in memory for an hour."""
+    calls = list[weakref.ref[Any]]()
 
-    async def refuse(*_: object) -> None:
+    async def refuse(*arguments: object) -> None:
+        calls.append(weakref.ref(arguments[-1]))
+        await asyncio.sleep(0)
         # Like the handlers of streams, this frame refers to its error.
         error = InvalidRequestError("no")
         raise error
 
-    class Keeping(Context):
-        """Keeps the exception, as gRPC's context does."""
-
-        error: grpc.aio.AbortError
-
-        async def abort(self, *_: object) -> None:
-            self.error = grpc.aio.AbortError()
-            raise self.error
-
-    async def call() -> weakref.ref[Keeping]:
-        context = Keeping()
-        found = weakref.ref(context)
-        calling = serve(request_type(), refuse, context)
-        # The traceback refers to this frame, too.
-        del context
-        with pytest.raises(grpc.aio.AbortError):
-            await calling
-        return found
-
+    handlers = handlers_for(request_type(), refuse)
+    (path,) = handlers
     gc.collect()
     gc.disable()
     try:
-        assert asyncio.run(call())() is None
+        async with running_server(handlers) as running:
+            assert await running.connect().unary_unary(path)(b"").code() is grpc.StatusCode.INVALID_ARGUMENT
+            await until(lambda: not running.server.tasks)
+            assert [call() for call in calls] == [None]
     finally:
         gc.enable()

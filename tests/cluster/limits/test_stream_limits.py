@@ -2,14 +2,14 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Any
 from unittest.mock import Mock
 
 import grpc
-import grpc.aio
 import pytest
 
+from ottla.cluster.grpc_transport.headers import StatusError
 from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.stream_limiter import STREAM_BYTES, UNREAD_BYTES_MIN, StreamLimiter
 from ottla.cluster.listeners.grpc.calls import FIRST_MESSAGE_S, Stream
@@ -19,32 +19,25 @@ from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import Caller
 from ottla.v1 import admin_pb2
 from tests.support.callers import ANYBODY
-from tests.support.dispatchers import NO_QUOTAS, open_dispatcher
+from tests.support.dispatchers import NO_QUOTAS, ScriptedCall, open_dispatcher
 
 pytestmark = pytest.mark.virtual_time
 
 
-class Client:
-    """The login and the server's context of one stream, whose handler reads until the end."""
+class Client(ScriptedCall):
+    """The login and the server's end of one stream, whose handler reads until the end."""
 
     def __init__(self, principal: str = "User:anna") -> None:
-        self.messages = asyncio.Queue[Any](10)
+        super().__init__()
         self.status: grpc.StatusCode | None = None
         self._caller = ANYBODY._replace(principal=principal)
 
-    async def log_in_call(self, _method: str, _context: object) -> tuple[Caller, Mock]:
+    async def log_in_call(self, _method: str, _incoming: object) -> tuple[Caller, Mock]:
         return self._caller, Mock()
 
     @asynccontextmanager
     async def session(self, _caller: Caller, _login: Mock) -> AsyncIterator[None]:
         yield
-
-    async def read(self) -> Any:
-        return await self.messages.get()
-
-    async def abort(self, code: grpc.StatusCode, *_details: object, **_trailers: object) -> None:
-        self.status = code
-        raise grpc.aio.AbortError
 
     async def call(self, dispatcher: Dispatcher, method: str) -> None:
         async def handler(stream: Stream[Any, Any]) -> None:
@@ -52,9 +45,11 @@ class Client:
                 pass
 
         client: Any = self
-        with suppress(grpc.aio.AbortError):
+        try:
             await dispatcher.serve_stream(client, METHODS[method], handler, client)
             self.status = grpc.StatusCode.OK
+        except StatusError as error:
+            self.status = error.status.code
 
     async def call_once(self, dispatcher: Dispatcher, method: str, *, wait_s: float = 0, unread_s: float = 0) -> None:
         """Make a unary call whose handler waits, and whose response of 1 MiB then stays unread for a while."""
@@ -64,11 +59,13 @@ class Client:
             return admin_pb2.ConfigResource(name="x" * (1 << 20))
 
         client: Any = self
-        self.messages.put_nowait(b"")
-        with suppress(grpc.aio.AbortError):
+        self.requests.put_nowait(b"")
+        try:
             await dispatcher.serve_unary(client, METHODS[method], handler, client)
             self.status = grpc.StatusCode.OK
             await asyncio.sleep(unread_s)
+        except StatusError as error:
+            self.status = error.status.code
 
 
 @pytest.mark.parametrize("method", ["Consume", "StreamFetch", "Read", "ReadStrayLog"])
@@ -85,9 +82,9 @@ async def test_producers_and_subscribed_consumers_may_stay_idle(method: str, mes
         tasks.create_task(client.call(open_dispatcher(), method))
         await asyncio.sleep(FIRST_MESSAGE_S - 0.5)
         for _ in range(messages):
-            client.messages.put_nowait(b"")
+            client.requests.put_nowait(b"")
         await asyncio.sleep(100 * FIRST_MESSAGE_S)
-        client.messages.put_nowait(grpc.aio.EOF)
+        client.requests.put_nowait(None)
     assert client.status is grpc.StatusCode.OK
 
 
@@ -100,7 +97,7 @@ async def test_a_principal_that_takes_all_streams_does_not_lock_out_another() ->
         tasks.create_task(modest.call(dispatcher, "Consume"))
         await asyncio.sleep(1)
         for client in (*greedy, modest, later):
-            client.messages.put_nowait(grpc.aio.EOF)
+            client.requests.put_nowait(None)
     assert [client.status for client in greedy] == [grpc.StatusCode.OK] * 16 + [grpc.StatusCode.UNAVAILABLE] * 2
     await later.call(dispatcher, "Consume")
     assert modest.status is later.status is grpc.StatusCode.OK
@@ -116,7 +113,7 @@ async def test_waiting_fetches_count_like_streams_and_other_unary_calls_continue
     assert [client.status is grpc.StatusCode.OK for client in clients] == [True, True, False, True]
 
 
-@pytest.mark.parametrize(("unread_s", "served"), [(100, 4), (0, 10)])
+@pytest.mark.parametrize(("unread_s", "served"), [(100, 8), (0, 10)])
 async def test_only_a_principal_that_reads_no_responses_is_refused(unread_s: float, served: int) -> None:
     dispatcher = Dispatcher(AllowAll(), NO_QUOTAS, RequestMemory(), StreamLimiter(2 * UNREAD_BYTES_MIN))
     clients, other, later = [Client("User:eve") for _ in range(10)], Client(), Client("User:eve")

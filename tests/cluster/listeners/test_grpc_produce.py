@@ -20,10 +20,9 @@ from ottla.records.buffer import Buffer
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2 as pb
 from tests.cluster.served import Served
-from tests.support.buffering_stream import BufferingStream
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
-from tests.support.dispatchers import stream_of
+from tests.support.dispatchers import ScriptedCall, stream_of
 from tests.support.fetch_service import leading
 from tests.support.loop_iterations import count_iterations
 
@@ -101,10 +100,10 @@ def test_each_of_many_partitions_gets_its_own_answer() -> None:
     assert [each.error is None for each in results] == [number % 3 > 0 for number in range(count)]
 
 
-async def test_the_ready_responses_of_a_stream_share_a_write() -> None:
-    stream = BufferingStream(pb.StreamProduceRequest(correlation_id=number) for number in range(3))
-    await produce().stream(ANYBODY, stream_of("StreamProduce", stream))
-    assert [[response.correlation_id for response in responses] for _, responses in stream.writes] == [[0, 1, 2]]
+async def test_a_stream_answers_its_requests_in_their_order() -> None:
+    call = ScriptedCall([*(pb.StreamProduceRequest(correlation_id=number) for number in range(3)), None])
+    await produce().stream(ANYBODY, stream_of("StreamProduce", call))
+    assert [pb.StreamProduceResponse.FromString(data).correlation_id for _, data in call.responses] == [0, 1, 2]
 
 
 @pytest.mark.virtual_time

@@ -13,16 +13,18 @@ import grpc
 import grpc.aio
 import pytest
 
+from ottla.cluster.counters import GrpcQueueCounters
+from ottla.cluster.grpc_transport.health import REQUEST_BYTES_MAX
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX, TEXT_BYTES_MAX, TOTAL_ENTRIES_MAX
 from ottla.cluster.listeners.grpc.calls import Stream
-from ottla.cluster.listeners.grpc.server import GrpcListener, ServerFactory
-from ottla.cluster.listeners.grpc.table import LARGE, METHODS, SMALL, STANDARD_REQUEST_BYTES_MAX
+from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.listeners.grpc.table import LARGE, METHODS, SMALL
 from ottla.cluster.listeners.http.connect import ConnectCalls
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
 from ottla.v1 import log_pb2
 from tests.support.dispatchers import NO_QUOTAS, open_dispatcher
-from tests.support.grpc_servers import BOTH_SERVERS
+from tests.support.grpc_servers import SHARES
 from tests.support.listeners import without_tls
 from tests.support.timeouts import LIMIT_S
 
@@ -69,9 +71,9 @@ def padding(size: int) -> bytes:
 
 
 @asynccontextmanager
-async def listening(new_server: ServerFactory, **handlers: object) -> AsyncIterator[Any]:
+async def listening(**handlers: object) -> AsyncIterator[Any]:
     """Yield a channel that compresses its requests."""
-    listener = GrpcListener(Endpoint("GRPC", "127.0.0.1", 0), new_server, without_tls())
+    listener = GrpcListener(Endpoint("GRPC", "127.0.0.1", 0), without_tls(), SHARES, GrpcQueueCounters())
     services: Any = Mock(messaging=None, __iter__=lambda _: iter([SimpleNamespace(**handlers)]))
     await listener.start(services, open_dispatcher())
     try:
@@ -94,38 +96,35 @@ async def refusal(channel: Any, path: str, *requests: bytes) -> str:
     return str(caught.value.details())
 
 
-@BOTH_SERVERS
 @pytest.mark.parametrize("name", ["DescribeCluster", "WatchMember"])
-async def test_the_limit_applies_after_decompression(new_server: ServerFactory, name: str) -> None:
+async def test_the_limit_applies_after_decompression(name: str) -> None:
     handler = AsyncMock(return_value=None)
-    async with listening(new_server, **{name: handler}) as channel:
+    async with listening(**{name: handler}) as channel:
         said = await refusal(channel, METHODS[name].path, padding(SMALL + 1))
-    assert f"{name}Request has {SMALL + 1} bytes, but the maximum is {SMALL}" in said
+    assert f"has {SMALL + 1} bytes or more after decompression, but the maximum is {SMALL}" in said
     handler.assert_not_called()
 
 
-@BOTH_SERVERS
-async def test_the_limit_holds_for_every_message_of_a_stream(new_server: ServerFactory) -> None:
+async def test_the_limit_holds_for_every_message_of_a_stream() -> None:
     async def echo(stream: Stream[Any, Any]) -> None:
         while await stream.read() is not None:
             await stream.write(log_pb2.StreamFetchResponse())
 
     row = METHODS["StreamFetch"]
-    async with listening(new_server, StreamFetch=echo) as channel:
+    async with listening(StreamFetch=echo) as channel:
         assert f"maximum is {row.max_bytes}" in await refusal(channel, row.path, b"", bytes(row.max_bytes + 1))
 
 
-@BOTH_SERVERS
-async def test_reflection_and_health_have_a_limit(new_server: ServerFactory) -> None:
-    largest, too_large = padding(STANDARD_REQUEST_BYTES_MAX), padding(STANDARD_REQUEST_BYTES_MAX + 1)
+async def test_reflection_and_health_have_a_limit() -> None:
+    largest, too_large = padding(REQUEST_BYTES_MAX), padding(REQUEST_BYTES_MAX + 1)
     reflection = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"
-    async with listening(new_server) as channel:
-        assert "ServerReflectionRequest has" in await refusal(channel, reflection, largest, too_large)
+    async with listening() as channel:
+        assert f"maximum is {REQUEST_BYTES_MAX}" in await refusal(channel, reflection, largest, too_large)
         for path in ("/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"):
             call = channel.unary_stream(path)(largest, timeout=LIMIT_S)
             assert await call.read()
             call.cancel()
-            assert "HealthCheckRequest has" in await refusal(channel, path, too_large)
+            assert f"maximum is {REQUEST_BYTES_MAX}" in await refusal(channel, path, too_large)
 
 
 def test_http_has_the_same_limits() -> None:

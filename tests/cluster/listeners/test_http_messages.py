@@ -143,5 +143,5 @@ async def test_other_tasks_run_while_the_items_of_a_grpc_request_are_counted() -
     request.records.add()
     asyncio.get_running_loop().call_soon(has_run.set)
     with pytest.raises(TooManyItemsError):
-        await decode_request(pb.PublishRequest, request.SerializeToString() * 200_000, 1 << 20)
+        await decode_request(pb.PublishRequest, request.SerializeToString() * 200_000)
     assert has_run.is_set()

@@ -3,13 +3,11 @@
 import asyncio
 import socket
 
-import grpc.aio
 import pytest
 import structlog
 
-from ottla.cluster.grpc_server.caller import host_of
 from ottla.cluster.node.node_security import NodeSecurity
-from ottla.cluster.ports import ListeningPort, bind_grpc
+from ottla.cluster.ports import ListeningPort
 from ottla.cluster.security.tls.tls_transport import client_host
 from ottla.cluster.settings.endpoints import Endpoint, advertised, parse_endpoints
 from ottla.cluster.settings.node_config import load
@@ -42,28 +40,12 @@ async def clients_of(endpoint):
 @pytest.mark.parametrize("name", ["KAFKA", "HTTP", "GRPC", "PEER"])
 async def test_a_listener_on_all_addresses_names_its_clients_by_their_own_ip_version(name):
     assert await clients_of(Endpoint(name, "[::]", 0)) == BOTH
-    assert await clients_of(Endpoint(name, "0.0.0.0", 0)) == (BOTH if name == "PEER" else BOTH[:1])
+    assert await clients_of(Endpoint(name, "0.0.0.0", 0)) == (BOTH if name in ("GRPC", "PEER") else BOTH[:1])
 
 
 async def test_a_machine_without_ipv6_listens_with_ipv4(monkeypatch):
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: False)
     assert await clients_of(Endpoint("KAFKA", "[::]", 0)) == BOTH[:1]
-
-
-@with_ipv6
-@pytest.mark.parametrize("host", ["[::]", "0.0.0.0"])
-async def test_a_port_of_the_grpc_library_takes_both_versions(host):
-    async def name_caller(_request, context):
-        return host_of(context.peer()).encode()
-
-    server, methods = grpc.aio.server(), {"Name": grpc.unary_unary_rpc_method_handler(name_caller)}
-    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("test", methods)])
-    port = bind_grpc(server, f"{host}:0", "the test")
-    await server.start()
-    for client, target in zip(BOTH, ("127.0.0.1", "[::1]"), strict=True):
-        async with grpc.aio.insecure_channel(f"{target}:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
-            assert await channel.unary_unary("/test/Name")(b"") == client.encode()
-    await server.stop(0)
 
 
 @pytest.mark.parametrize(

@@ -11,10 +11,10 @@ import pytest
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.limits.stream_limiter import STREAM_BYTES, StreamLimiter
+from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import (

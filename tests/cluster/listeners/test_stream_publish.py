@@ -21,10 +21,9 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.simulator.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.support.buffering_stream import BufferingStream
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
-from tests.support.dispatchers import stream_of
+from tests.support.dispatchers import ScriptedCall, stream_of
 
 COMMIT_S = 0.01
 
@@ -56,21 +55,15 @@ async def submit_times(requests: int, interval_s: float) -> list[float]:
     return times_s
 
 
-def test_a_pipelining_stream_submits_its_requests_together() -> None:
-    times_s = simulate(submit_times(1000, interval_s=0.0002))
-    assert len(set(times_s)) < 20
-    assert max(time_s - number * 0.0002 for number, time_s in enumerate(times_s, 1)) < 0.035
+def test_a_request_never_waits_for_later_ones() -> None:
+    assert simulate(submit_times(200, interval_s=0.0002)) == pytest.approx([0.0002 * n for n in range(1, 201)])
 
 
-def test_a_stream_with_few_unanswered_requests_never_waits() -> None:
-    assert simulate(submit_times(20, interval_s=0.0015)) == pytest.approx([0.0015 * n for n in range(1, 21)])
-
-
-async def writes_of(commits_s: list[float]) -> list[tuple[float, list[int]]]:
-    """Send requests whose commits take these times. Returns the time and the offsets of each write."""
+async def writes_of(commits_s: list[float]) -> list[tuple[float, int]]:
+    """Send requests whose commits take these times. Returns the time and the offset of each response."""
     loop, commits = asyncio.get_running_loop(), enumerate(commits_s)
     request = pb.StreamPublishRequest(publish=pb.PublishRequest(topic="t", records=[log_pb2.Record(value=b"v")]))
-    stream = BufferingStream([request] * len(commits_s))
+    stream = ScriptedCall([*[request] * len(commits_s), None])
 
     def submit(*_: object) -> Outcome:
         outcome: Outcome = loop.create_future()
@@ -82,15 +75,18 @@ async def writes_of(commits_s: list[float]) -> list[tuple[float, list[int]]]:
     publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()), RequestMemory())
     await stream_publish.serve(publish, ANYBODY, stream_of("StreamPublish", stream))
     assert publish.memory.held_bytes == 0
-    return [(time_s, [each.published.records[0].offset for each in responses]) for time_s, responses in stream.writes]
+    return [
+        (time_s, pb.StreamPublishResponse.FromString(data).published.records[0].offset)
+        for time_s, data in stream.responses
+    ]
 
 
-def test_responses_that_are_ready_together_share_a_write() -> None:
-    assert simulate(writes_of([3, 2, 1, 5, 4])) == [(3, [0, 1, 2]), (5, [3, 4])]
+def test_responses_leave_in_the_order_of_their_requests() -> None:
+    assert simulate(writes_of([3, 2, 1, 5, 4])) == [(3, 0), (3, 1), (3, 2), (5, 3), (5, 4)]
 
 
 def test_no_response_waits_for_a_later_one() -> None:
-    assert simulate(writes_of([*range(20)])) == [(number, [number]) for number in range(20)]
+    assert simulate(writes_of([*range(20)])) == [(number, number) for number in range(20)]
 
 
 class Publisher:

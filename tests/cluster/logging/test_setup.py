@@ -9,25 +9,6 @@ from ottla.cluster.logging.rate_limited_logger import LINES_MAX
 from ottla.cluster.logging.setup import LIBRARY_TEXT_MAX
 from tests.support.timeouts import LIMIT_S
 
-# Mimics how grpc.aio logs a handler's exception, and its own exception when the client of a response is gone.
-SAYS = """
-import logging
-from ottla.cluster.logging.setup import configure
-configure("info", "text")
-log = logging.getLogger("grpc._cython.cygrpc")
-for text in ('Failed "execute_batch": (1, 2)', "something nobody thought of"):
-    log.error("Unexpected error", exc_info=RuntimeError(text))
-"""
-
-
-def test_only_client_disconnects_are_not_logged_as_bugs() -> None:
-    said = subprocess.run(
-        [sys.executable, "-c", SAYS], capture_output=True, text=True, timeout=LIMIT_S, check=True
-    ).stderr
-    assert "something nobody thought of" in said
-    assert "execute_batch" not in said
-
-
 SHARED = """
 import logging
 from ottla.cluster.logging.setup import configure
@@ -92,10 +73,6 @@ FLOOD = """
 import logging
 from ottla.cluster.logging.setup import configure
 configure("info", "json")
-try:
-    (b"\\xff" * 3500).decode()
-except UnicodeDecodeError:
-    logging.getLogger("grpc._cython.cygrpc").exception("Invalid encoding on %s", b"a password")
 for number in range(1000):
     logging.getLogger("library").error("%s\\n%s", "x" * 10**4, "y" * 10**4, exc_info=ValueError("z" * 10**4))
 logging.getLogger("other").error("another library")
@@ -109,7 +86,6 @@ def test_no_library_can_flood_the_log() -> None:
     said = subprocess.run(
         [sys.executable, "-c", FLOOD], capture_output=True, text=True, timeout=LIMIT_S, check=True
     ).stderr
-    assert "a password" not in said
     *flood, other, later = map(json.loads, said.splitlines())
     assert len(flood) == LINES_MAX
     assert max(map(len, said.splitlines())) < 4 * LIBRARY_TEXT_MAX

@@ -5,7 +5,7 @@ import random
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -16,6 +16,7 @@ from ottla.local.ports import free_base_port
 from ottla.storage.log_config import MAX_BATCH_BYTES
 from tests.support.socket_options import unconfirmed_ms
 from tests.support.timeouts import LIMIT_S
+from tests.support.tls_listeners import until
 
 pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 
@@ -32,6 +33,12 @@ class _Silent:
                 await stream.receive()
         except PeerGoneError:
             return
+
+
+class _Echo(_Silent):
+    async def stream(self, method: str, stream: AcceptedStream) -> None:
+        await stream.send(await stream.receive())
+        await super().stream(method, stream)
 
 
 @asynccontextmanager
@@ -56,6 +63,7 @@ def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
 
         async def stream(self, method: str, stream: AcceptedStream) -> None:
             self.address.set_result(stream.peer_address)
+            await super().stream(method, stream)
 
     async def run() -> None:
         asked = Asked()
@@ -68,45 +76,60 @@ def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
     asyncio.run(run())
 
 
-async def test_an_externally_closed_channel_counts_as_a_lost_peer() -> None:
-    """grpc.aio cancels the open calls of a closed channel. The reading task must get an error, not be cancelled."""
+async def test_a_stream_outlives_the_failure_of_another_and_its_reader_learns_of_a_stop() -> None:
+    """The reading task must get an error, not be cancelled."""
+    async with (
+        two_nodes(_Echo()) as (here, peer),
+        asyncio.timeout(LIMIT_S),
+        here.open_stream(peer, "Replicate") as stream,
+    ):
+        with pytest.raises(PeerGoneError, match="our own"):
+            async with here.open_stream(peer, "Replicate"):
+                raise PeerGoneError("our own")
+        await stream.send(b"x")
+        assert await stream.receive() == b"x"
+        reading = asyncio.create_task(stream.receive())
+        await asyncio.sleep(0)
+        await here.close()
+        with pytest.raises(PeerGoneError):
+            await reading
 
-    async with two_nodes(_Silent()) as (here, peer):
-        reached: list[str] = []
 
-        async def read() -> None:
-            try:
-                async with here.open_stream(peer, "Replicate") as stream:
-                    opened.set()
-                    await stream.receive()
-            except PeerGoneError as error:
-                reached.append(str(error))
+@pytest.mark.parametrize("has_died", [False, True])
+async def test_a_spare_connection_is_used_unless_it_has_died(has_died: bool) -> None:
+    async with two_nodes(_Echo()) as (here, peer), asyncio.timeout(LIMIT_S):
+        for _ in range(2):
+            await here.connect_ahead(peer, "Replicate")
+        ((spare, _),) = here._spare.values()
+        if has_died:
+            spare.transport.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
+            await until(spare.transport.is_closing)
+        async with here.open_stream(peer, "Replicate") as stream:
+            await stream.send(b"x")
+            assert await stream.receive() == b"x"
+            assert (spare in here._in_use, here._spare) == (not has_died, {})
 
-        opened = asyncio.Event()
-        async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            reading = tasks.create_task(read())
-            await opened.wait()
-            other = here.open_stream(peer, "Replicate")
-            with pytest.raises(PeerGoneError, match="our own"):
-                async with other:
-                    raise PeerGoneError("our own")
-            await asyncio.wait([reading])
-        assert not reading.cancelled()
-        assert reached
+
+@pytest.mark.parametrize("frame", [b"frame", b""])
+async def test_the_frames_of_an_iteration_are_sent_with_one_write(frame: bytes) -> None:
+    """Each write is a system call and wakes up the peer."""
+    async with two_nodes(_Echo()) as (here, peer), asyncio.timeout(LIMIT_S), here.open_stream(peer, "Raft") as stream:
+        (connection,) = here._in_use
+        with patch.object(connection, "transport", Mock(wraps=connection.transport)) as transport:
+            await stream.send(frame)
+            await stream.send(frame)
+            await asyncio.sleep(0)
+        transport.write.assert_called_once()
+        assert await stream.receive() == frame
 
 
 def test_the_largest_batch_passes_between_nodes() -> None:
     """A batch that did not fit broke the stream repeatedly, which stalled all partitions on that stream."""
     frame = bytes(MAX_BATCH_BYTES + FRAME_BYTES)
 
-    class Echo(_Silent):
-        async def stream(self, method: str, stream: AcceptedStream) -> None:
-            await stream.send(await stream.receive())
-            await super().stream(method, stream)
-
     async def run() -> None:
         async with (
-            two_nodes(Echo()) as (here, peer),
+            two_nodes(_Echo()) as (here, peer),
             asyncio.timeout(LIMIT_S),
             here.open_stream(peer, "Replicate") as stream,
         ):

@@ -88,11 +88,6 @@ async def test_an_old_address_never_proves_a_node_dead(answer, delay_s):
     assert await names.find(PEER) == (NEW if answer == NEW else OLD)
 
 
-async def listen(network, peer, method):
-    async with network.open_stream(peer, method) as stream:
-        await stream.receive()
-
-
 @pytest.mark.needs("linux")
 @pytest.mark.usefixtures("long_connect_timeouts")
 @pytest.mark.parametrize("method", ["Raft", "Replicate"])
@@ -104,10 +99,11 @@ async def test_a_node_is_found_at_a_new_address_although_another_has_its_old_one
         await other.serve(Echo())
         await moved.serve(Echo())
         with pytest.raises(PeerRefusedError, match="this is node 3"):
-            await listen(here, peer, method)
-        server.answer = NEW
+            await echoed(here, peer, method)
+        # The next connection goes to the old addresses, because the lookup is not prompt.
+        server.answer, server.delay_s = NEW, 2 * PROMPT_S
         with pytest.raises(PeerGoneError, match=r"may no longer be at ::1, 127\.0\.0\.1"):
-            await listen(here, peer, method)
+            await echoed(here, peer, method)
         assert await echoed(here, peer, method) == b"x"
     finally:
         for network in (here, other, moved):

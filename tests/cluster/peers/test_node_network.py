@@ -1,4 +1,4 @@
-"""Plain TCP between two nodes, and the behaviour where it is unavailable."""
+"""Requests and streams between two nodes, over real sockets."""
 
 import asyncio
 import gc
@@ -6,16 +6,14 @@ import random
 import socket
 import weakref
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
-from typing import Any, NoReturn
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from typing import Any
 
 import pytest
-import structlog
 
 from ottla.cluster.messaging.conditional.conditional_leader import PUBLISH_CONDITIONAL
 from ottla.cluster.messaging.delays.delay_service import STORE_DELAYED
 from ottla.cluster.messaging.publishing.publish_leader import PUBLISH
-from ottla.cluster.peers.host_names import HostNames
 from ottla.cluster.peers.network import (
     AcceptedStream,
     Peer,
@@ -27,12 +25,12 @@ from ottla.cluster.peers.network import (
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.rpc import RELAY, RpcMethod
-from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
 from ottla.cluster.ports import ListenerError
 from ottla.cluster.settings.memory_shares import divide_memory
 from ottla.cluster.transactions.service import VERIFY
 from ottla.local.ports import free_base_port
 from tests.support.timeouts import LIMIT_S
+from tests.support.tls_listeners import until
 
 HOST = "127.0.0.1"
 
@@ -40,10 +38,9 @@ pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 
 
 class Echo:
-    """Echoes everything, and records the type and the peer address of each stream."""
+    """Echoes everything, and records the peer address of each stream."""
 
     def __init__(self) -> None:
-        self.kinds: dict[str, type] = {}
         self.addresses: dict[str, str] = {}
 
     async def call(self, _source: int, method: str, request: bytes) -> bytes:
@@ -54,7 +51,6 @@ class Echo:
         return request
 
     async def stream(self, method: str, stream: AcceptedStream) -> None:
-        self.kinds[method] = type(stream)
         self.addresses[method] = stream.peer_address
         try:
             while True:
@@ -73,7 +69,7 @@ async def echoed(network: NodeNetwork, peer: Peer, method: str) -> bytes:
 async def two_nodes(service: Echo, memory: int | None = None) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
     """Yield the network of node 1, and the peer, node 2, that offers the service."""
     peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random())}")
-    there = NodeNetwork(2, peer.address, lambda: "c", forwarded_bytes=divide_memory(memory, 0, ()).forwarded_bytes)
+    there = NodeNetwork(2, peer.address, lambda: "c", shares=divide_memory(memory, 0, ()))
     here = NodeNetwork(1, f"{HOST}:0", lambda: "c", advertised="node1:9190")
     await there.serve(service)
     try:
@@ -84,79 +80,52 @@ async def two_nodes(service: Echo, memory: int | None = None) -> AsyncIterator[t
         await there.close()
 
 
-def test_only_partition_data_share_a_queue_with_grpc_clients() -> None:
+async def test_each_traffic_class_and_each_stream_has_a_connection_of_its_own() -> None:
     service = Echo()
-
-    async def run() -> None:
-        async with two_nodes(service) as (here, peer):
-            for method in ("Raft", "Replicate"):
-                assert await echoed(here, peer, method) == b"x"
-            for method in ("Ping", "Publish"):
-                assert await here.call(peer, method, b"y", LIMIT_S) == b"y"
-
-    asyncio.run(run())
-    assert service.kinds["Raft"] is TcpStream
-    assert service.kinds["Replicate"] is not TcpStream
-    assert set(service.addresses.values()) == {"node1:9190"}
+    async with two_nodes(service) as (here, peer), here.open_stream(peer, "Raft"), here.open_stream(peer, "Replicate"):
+        for traffic in 2 * [*TrafficClass]:
+            assert await here.call(peer, "Ping", b"y", LIMIT_S, traffic) == b"y"
+        assert [len(connection.streams) for connection in here.grpc._in_use] == [1] * (2 + len(TrafficClass))
+    assert service.addresses == dict.fromkeys(("Raft", "Replicate"), "node1:9190")
 
 
-def test_a_node_whose_port_nobody_can_reach_is_spoken_to_over_grpc(monkeypatch: pytest.MonkeyPatch) -> None:
-    tried: list[int] = []
-
-    def closed(_self: TcpStreams, _peer: Peer, port: int, _method: str, _tls: None) -> NoReturn:
-        tried.append(port)
-        raise TimeoutError
-
-    monkeypatch.setattr(TcpStreams, "open", closed)
-    service = Echo()
-
-    async def run() -> None:
-        async with two_nodes(service) as (here, peer):
-            for _ in range(2):
-                assert await echoed(here, peer, "Raft") == b"x"
-            assert await here.call(peer, "Ping", b"y", LIMIT_S) == b"y"
-
-    with structlog.testing.capture_logs() as lines:
-        asyncio.run(run())
-    assert service.kinds["Raft"] is not TcpStream
-    assert len(tried) == 1
-    warnings = [(line["peer"], line["reason"]) for line in lines if line["log_level"] == "warning"]
-    assert warnings == [(2, f"port {tried[0]} is unreachable: TimeoutError")]
+async def test_a_node_that_asks_for_a_second_port_gets_zero() -> None:
+    """A node of 0.6.0 then uses gRPC for everything."""
+    async with two_nodes(Echo()) as (here, peer):
+        assert await here.grpc.call(peer, "TcpPort", b"", LIMIT_S) == b"0"
 
 
-async def test_a_control_port_that_is_in_use_is_reported_with_its_setting() -> None:
+async def test_a_port_that_is_in_use_is_reported_with_its_setting() -> None:
     with socket.create_server((HOST, 0)) as other_program:
         port = other_program.getsockname()[1]
-        network = NodeNetwork(1, f"{HOST}:0", lambda: "c", control_port=port)
-        with pytest.raises(ListenerError, match=f"{HOST}:{port}: .* `peer.control.port`"):
+        network = NodeNetwork(1, f"{HOST}:{port}", lambda: "c")
+        with pytest.raises(ListenerError, match=f"{HOST}:{port}: .* `listeners`"):
             await network.serve(Echo())
 
 
-async def test_a_node_that_has_another_port_after_its_restart_is_found() -> None:
-    service = Echo()
-    async with two_nodes(service) as (here, peer):
-        assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
-    async with asyncio.timeout(LIMIT_S):
-        again = NodeNetwork(2, peer.address, lambda: "c")
-        await again.serve(service)
-        service.kinds.clear()
-        assert await echoed(here, peer, "Raft") == b"x"
-        assert service.kinds == {"Raft": TcpStream}
-        await here.close()
-        await again.close()
+async def test_a_node_is_reached_again_after_its_restart() -> None:
+    peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random())}")
+    async with asyncio.timeout(LIMIT_S), AsyncExitStack() as stack:
+        here = NodeNetwork(1, f"{HOST}:0", lambda: "c")
+        stack.push_async_callback(here.close)
+        for _ in range(2):
+            there = NodeNetwork(2, peer.address, lambda: "c")
+            await there.serve(Echo())
+            assert await echoed(here, peer, "Replicate") == b"x"
+            await here.connect_standby(peer)
+            assert await here.call(peer, "Ping", b"y", LIMIT_S) == b"y"
+            await there.close()
+            await until(lambda: not here.grpc._in_use)
 
 
 async def test_a_node_of_another_cluster_is_refused() -> None:
     async with two_nodes(Echo()) as (here, peer):
         assert await echoed(here, peer, "Raft") == b"x"
         stranger = NodeNetwork(3, f"{HOST}:0", lambda: "another")
-        tcp = TcpStreams(3, lambda: "another", None, HostNames())
-        port = here._ports[peer]
         with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
             await echoed(stranger, peer, "Raft")
         with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
-            async with tcp.open(peer, port, "Raft"):
-                pass
+            await stranger.grpc.call(peer, "Ping", b"", LIMIT_S)
         await stranger.close()
 
 
@@ -284,7 +253,6 @@ async def test_a_node_that_has_stopped_asks_nobody() -> None:
 def test_the_error_of_an_ended_stream_names_the_address(method: str) -> None:
     class Silent(Echo):
         async def stream(self, method: str, stream: AcceptedStream) -> None:
-            self.kinds[method] = type(stream)
             await stream.receive()
 
     async def run() -> None:
@@ -295,7 +263,7 @@ def test_the_error_of_an_ended_stream_names_the_address(method: str) -> None:
     asyncio.run(run())
 
 
-def test_an_error_of_the_streams_user_is_not_taken_for_a_blocked_port() -> None:
+def test_an_error_of_the_streams_user_is_not_taken_for_a_lost_peer() -> None:
     service = Echo()
 
     async def run() -> None:
@@ -304,6 +272,5 @@ def test_an_error_of_the_streams_user_is_not_taken_for_a_blocked_port() -> None:
                 async with here.open_stream(peer, "Raft"):
                     raise TimeoutError("of the user")
             assert await echoed(here, peer, "Later") == b"x"
-            assert service.kinds["Later"] is TcpStream
 
     asyncio.run(run())

@@ -8,7 +8,6 @@ from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.settings.endpoints import (
     Endpoint,
     advertised,
-    control_port,
     listeners,
     open_to_network,
     parse_endpoints,
@@ -105,28 +104,6 @@ def test_endpoints_come_back_as_they_were_written(hosts: dict[str, str], port: i
 def test_voters_come_back_as_they_were_written(voters: dict[int, str], port: int) -> None:
     text = ",".join(f"{node}@{host}:{port}" for node, host in voters.items())
     assert parse_voters(text) == {node: f"{host}:{port}" for node, host in voters.items()}
-
-
-@pytest.mark.parametrize(
-    ("peer", "setting", "expected"),
-    [
-        ("0.0.0.0:9190", -1, 10190),
-        ("node1:9093", -1, 10093),
-        ("0.0.0.0:9190", 9191, 9191),
-        ("0.0.0.0:9190", 0, 0),
-        ("0.0.0.0:0", -1, 0),
-        ("127.0.0.1:19191", -1, 0),
-        ("127.0.0.1:19191", 9191, 9191),
-    ],
-)
-def test_the_control_port_is_derived_where_a_firewall_may_need_it(peer: str, setting: int, expected: int) -> None:
-    assert control_port(NodeConfig(listeners=f"GRPC://:0,PEER://{peer}", peer_control_port=setting)) == expected
-
-
-@pytest.mark.parametrize("listeners", ["PEER://:64536", "PEER://:8092,KAFKA://:9092"])
-def test_an_impossible_control_port_is_refused(listeners: str) -> None:
-    with pytest.raises(ConfigurationError, match=r"set peer\.control\.port"):
-        control_port(NodeConfig(listeners=listeners))
 
 
 @pytest.mark.parametrize(

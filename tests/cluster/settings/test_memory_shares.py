@@ -5,7 +5,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from docs.limits import most_bytes, shares_of
-from ottla.cluster.listeners.grpc.server import MAX_MESSAGE_BYTES
+from ottla.cluster.listeners.grpc.table import LARGE
 from ottla.cluster.listeners.kafka.server import KafkaLimits
 from ottla.cluster.settings.memory_shares import MIB
 from ottla.cluster.settings.node_config import NodeConfig
@@ -32,13 +32,13 @@ def test_a_node_has_room_for_the_streams_of_a_proxy(limit: int | None, streams: 
 
 def test_the_smallest_node_accepts_the_largest_requests() -> None:
     shares = shares_of(256_000_000)
-    assert min(shares.grpc_requests_bytes, shares.http_bodies_bytes) >= MAX_MESSAGE_BYTES
+    assert min(shares.grpc_requests_bytes, shares.http_bodies_bytes) >= LARGE
     assert shares.largest_kafka_request_bytes > log_config.MAX_MESSAGE_BYTES
 
 
 def test_without_a_limit_the_listeners_do_not_reduce_each_others_shares() -> None:
     shares = shares_of(None)
     assert KafkaLimits.of(NodeConfig(), shares) == KafkaLimits()
-    assert shares.grpc_queue == (4 << 30, 4 << 30, 32 * MIB, 1 << 30)
+    assert shares.grpc == (448 * MIB, 256 * MIB, 32 * MIB)
     assert (shares.grpc_requests_bytes, shares.http_bodies_bytes) == (256 * MIB, 2 * 64 * MIB)
     assert (shares.forwarded_bytes, shares.consumer_records_bytes) == (128 * MIB, 256 * MIB)

@@ -119,3 +119,16 @@ def test_a_value_means_the_same_in_every_source(values: dict[str, int], seed: in
 def test_a_cluster_id_of_the_wrong_form_is_refused() -> None:
     with pytest.raises(ConfigurationError, match=r"cluster\.id = 'production'.*`ottla cluster describe`"):
         load(None, {}, ["cluster.id=production"])
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [("grpc.burst.server.enable", "false"), ("grpc.min.window.bytes", "1048576"), ("peer.control.port", "9191")],
+)
+def test_a_retired_setting_is_accepted_and_reported(key: str, value: str) -> None:
+    variable = ENVIRONMENT_PREFIX + key.upper().replace(".", "_")
+    for config in (load(None, {}, [f"{key}={value}"]), load(None, {variable: value}, [])):
+        (warning,) = config.warnings
+        assert key in warning or variable in warning
+        assert "has no effect" in warning
+    assert key not in known_keys()

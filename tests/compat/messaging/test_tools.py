@@ -136,7 +136,7 @@ def judged(checker: Sequence[str], text: str) -> str:
 
 
 def test_envoy_accepts_its_config_file(tmp_path: Path) -> None:
-    """No package registry has Envoy itself, but its protos define all fields and their valid values."""
+    """Debian and conda-forge lack Envoy itself, but its protos define all fields and their valid values."""
     checker = go(MODULE, "envoy.go", tmp_path / "envoy")
     assert judged(checker, ENVOY) == ""
     assert "interval_" in judged(checker, ENVOY.replace("interval:", "interval_:"))

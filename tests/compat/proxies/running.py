@@ -1,4 +1,4 @@
-"""nginx and haproxy with configurations that a page shows."""
+"""nginx, haproxy and Envoy with configurations that a page shows."""
 
 import socket
 import subprocess
@@ -36,10 +36,13 @@ http {{
 def running(proxy: str, shown: str, port: int, folder: Path) -> Iterator[None]:
     """Run a proxy at a port with a documented configuration."""
     program = tool(proxy)
-    config = folder / "config"
+    config = folder / "config.yaml"
     if proxy == "nginx":
         config.write_text(NGINX.format(folder=folder, silence_s=SILENCE_S, shown=shown))
         command = [program, "-p", str(folder), "-c", str(config)]
+    elif proxy == "envoy":
+        config.write_text(shown)
+        command = [program, "--disable-hot-restart", "--concurrency", "1", "--log-level", "error", "-c", str(config)]
     else:
         config.write_text(shown.replace("60s", f"{SILENCE_S}s"))
         command = [program, "-db", "-f", str(config)]

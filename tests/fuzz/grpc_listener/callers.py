@@ -2,15 +2,16 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Coroutine, Sequence
-from typing import Any, ClassVar, NoReturn, Protocol
+from collections.abc import Coroutine
+from typing import Any, ClassVar, Protocol
 
 import grpc
 import grpc.aio
-from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ottla.cluster.grpc_server.method_handlers import find_handler, function_of
+from ottla.cluster.grpc_transport.headers import StatusError
+from ottla.cluster.grpc_transport.stream import MessageTooLargeError
+from ottla.cluster.listeners.grpc.registration import RpcHandlers
 from ottla.cluster.listeners.grpc.table import METHODS
 from tests.fuzz.grpc_listener.calls import Call
 from tests.fuzz.grpc_listener.loop_time import OWN
@@ -33,30 +34,30 @@ class Caller(Protocol):
 
 
 class Insider:
-    """Calls the handlers directly, as grpc.aio would."""
+    """Calls the handlers directly, as the server would."""
 
     BEGIN: ClassVar[str] = ""
 
-    def __init__(self, services: Sequence[grpc.GenericRpcHandler], members: Members) -> None:
+    def __init__(self, services: RpcHandlers, members: Members) -> None:
         self._services = services
         self._members = members
 
     def make(self, call: Call) -> Coroutine[Any, Any, grpc.StatusCode | None]:
         """Call the handler. If the caller leaves first, the handler is cancelled and must end."""
-        # The context encodes the requests, which is the client's work and must not count as the node's.
-        return self._serve(call, _Context(call))
+        # This encodes the requests, which is the client's work and must not count as the node's.
+        return self._serve(call, _Incoming(call))
 
-    async def _serve(self, call: Call, context: _Context) -> grpc.StatusCode | None:
-        handler = function_of(find_handler(self._services, METHODS[call.method.name].path))
+    async def _serve(self, call: Call, incoming: _Incoming) -> grpc.StatusCode | None:
+        handler = self._services[METHODS[call.method.name].path]
         leaving = asyncio.timeout(call.max_wait_s)
         try:
             async with leaving:
-                answer = await handler(None, context)
-                if not call.method.server_streaming:
-                    answer.SerializeToString()
-                    self._members.answered(call.requests[0], answer)
-        except grpc.aio.AbortError:
-            return context.status
+                if (answer := await handler(incoming)) is not None:
+                    self._members.answered(
+                        call.requests[0], GetMessageClass(call.method.output_type).FromString(answer)
+                    )
+        except StatusError as error:
+            return error.status.code
         except TimeoutError:
             if not leaving.expired():
                 raise
@@ -64,8 +65,11 @@ class Insider:
         return grpc.StatusCode.OK
 
 
-class _Context:
-    """The part of grpc.aio's ServicerContext that the handlers use."""
+class _Incoming:
+    """Implements IncomingCall."""
+
+    host = client = "127.0.0.1"
+    peer = f"{host}:50000"
 
     def __init__(self, call: Call) -> None:
         self._call = call
@@ -73,31 +77,29 @@ class _Context:
         self._loop = asyncio.get_running_loop()
         self._ends_s = self._loop.time() + call.max_wait_s
         self._taken = 0
-        self.status: grpc.StatusCode | None = None
 
     def time_remaining(self) -> float:
         return max(self._ends_s - self._loop.time(), 0.0)
 
-    def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
-        return ()
+    def header(self, _name: bytes) -> str:
+        return ""
 
-    def peer(self) -> str:
-        return "ipv4:127.0.0.1:50000"
-
-    async def abort(self, code: grpc.StatusCode, details: str = "", trailing_metadata: object = ()) -> NoReturn:
-        self.status = code
-        raise grpc.aio.AbortError(f"{code} {details} {trailing_metadata}")
-
-    async def read(self) -> object:
+    async def next_size(self) -> int | None:
         await asyncio.sleep(0)
         if self._messages:
-            return self._messages.popleft()
+            return len(self._messages[0])
         if not self._call.ends_side:
             await self._silence()
-        return grpc.aio.EOF
+        return None
 
-    async def write(self, answer: Message) -> None:
-        answer.SerializeToString()
+    async def read(self, max_bytes: int) -> bytes | None:
+        if (size := await self.next_size()) is None:
+            return None
+        if size > max_bytes:
+            raise MessageTooLargeError(f"{size} bytes", max_bytes)
+        return self._messages.popleft()
+
+    async def write(self, _answer: bytes) -> None:
         self._taken += 1
         if self._taken > self._call.reads:
             await self._silence()

@@ -1,16 +1,14 @@
 """A whole node in the fuzzer's own process, whose handlers can be called without a socket."""
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import patch
 
-import grpc
-
 from ottla.cluster.listeners.grpc.dispatcher import Dispatcher
 from ottla.cluster.listeners.grpc.logins import AnonymousLogins
-from ottla.cluster.listeners.grpc.registration import rpc_handlers
+from ottla.cluster.listeners.grpc.registration import RpcHandlers, rpc_handlers
 from ottla.cluster.listeners.grpc.server import GrpcListener, GrpcServices
 from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
@@ -31,10 +29,10 @@ class OpenListener:
 
     def __init__(self) -> None:
         self.address = ""
-        self.services: Sequence[grpc.GenericRpcHandler] = ()
+        self.services: RpcHandlers = {}
 
     def opened(self, listener: GrpcListener, services: GrpcServices, dispatcher: Dispatcher) -> None:
-        """Record the address, and the services as they are registered with grpc.aio."""
+        """Record the address, and the handler of each path."""
         self.address = f"127.0.0.1:{listener.port}"
         self.services = rpc_handlers(services, dispatcher, AnonymousLogins(listener.endpoint.name))
 

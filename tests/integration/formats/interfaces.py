@@ -19,7 +19,7 @@ from ottla.app.monitoring.metrics import AppReport
 from ottla.app.monitoring.metrics_text import metrics_text
 from ottla.cli.main.program import app
 from ottla.cluster.metrics.kafka_names import CONFLUENT, STRIMZI
-from ottla.cluster.settings.node_config import known_keys
+from ottla.cluster.settings.node_config import RETIRED_KEYS, known_keys
 from ottla.v1 import admin_pb2, common_pb2, groups_pb2, log_pb2, messaging_pb2
 from ottla.wire.api_versions import MESSAGES
 from tests.support.metrics import facts, text
@@ -71,7 +71,7 @@ INTERFACES: dict[str, Callable[[], Any]] = {
     "grpc": _grpc,
     "sdk": _sdk,
     "commands": _commands,
-    "settings": known_keys,
+    "settings": lambda: sorted([*known_keys(), *RETIRED_KEYS]),
     "metrics": _metrics,
 }
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from kubernetes_validate import validate
 
-from ottla.cluster.settings.endpoints import PEER, advertised, control_port, listeners, parse_voters
+from ottla.cluster.settings.endpoints import PEER, advertised, listeners, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig, load
 from tests.integration.kubernetes.cluster import MANIFESTS
 from tests.integration.kubernetes.pod_spec import (
@@ -89,7 +89,7 @@ def test_the_host_is_the_machine_unless_all_pods_may_share_one(
 
 def test_the_container_and_the_policies_have_exactly_the_ports_of_a_node(resources: list[Resource]) -> None:
     pod, config = second_pod(resources)
-    ports = {endpoint.port for endpoint in listeners(config).values()} | {control_port(config)}
+    ports = {endpoint.port for endpoint in listeners(config).values()}
     assert set(ports_of(pod).values()) == ports
     assert allowed_ports(of_kind(resources, "NetworkPolicy")) == ports
     assert {port["port"] for service in of_kind(resources, "Service") for port in service["spec"]["ports"]} <= ports

@@ -22,8 +22,7 @@ from tests.support.timeouts import LIMIT_S
 
 
 @pytest.fixture
-def small_queues(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalCluster]:
-    monkeypatch.delenv("OTTLA_GRPC_BURST_SERVER_ENABLE", raising=False)
+def small_queues(tmp_path: Path) -> Iterator[LocalCluster]:
     yield from running(tmp_path, {"queued.max.grpc.calls": "10"})
 
 
@@ -44,7 +43,7 @@ def test_refused_calls_store_nothing_and_are_counted(small_queues: LocalCluster)
     assert codes.keys() == {grpc.StatusCode.OK, grpc.StatusCode.UNAVAILABLE}
     with urllib.request.urlopen(f"http://{node.http}/metrics", timeout=LIMIT_S) as page:
         counts = re.findall(r"^ottla_grpc_refused_calls_total\{.*\} (.*)", page.read().decode(), re.MULTILINE)
-    assert sorted(map(float, counts)) == [0, 0, 0, 0, 0, codes[grpc.StatusCode.UNAVAILABLE]]
+    assert sorted(map(float, counts)) == [0, 0, 0, 0, codes[grpc.StatusCode.UNAVAILABLE]]
 
 
 def test_a_request_that_is_no_protobuf_is_the_callers_error(ottla_cluster: Cluster) -> None:

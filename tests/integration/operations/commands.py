@@ -11,12 +11,13 @@ from tests.support.timeouts import LIMIT_S
 
 def ottla(cluster: LocalCluster, line: str) -> str:
     """Run a command that must succeed, and return its output."""
+    access = {"OTTLA_CLIENT_CONFIG": str(cluster.security.admin_file)} if cluster.is_secure else {}
     done = subprocess.run(
         [sys.executable, "-m", "ottla", *line.split()],
         capture_output=True,
         text=True,
         timeout=LIMIT_S,
-        env={**os.environ, "OTTLA_BOOTSTRAP": cluster.bootstrap, "OTTLA_LOCAL_DIR": str(cluster.folder)},
+        env={**os.environ, **access, "OTTLA_BOOTSTRAP": cluster.bootstrap, "OTTLA_LOCAL_DIR": str(cluster.folder)},
         stdin=subprocess.DEVNULL,
         check=False,
     )

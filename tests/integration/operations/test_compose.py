@@ -223,7 +223,7 @@ def test_twelve_large_readers_wait_and_nobody_is_killed(compose: Compose) -> Non
 
 @pytest.mark.parametrize("connections", [1, 200])
 def test_a_small_node_serves_a_burst_of_large_calls(compose: Compose, connections: int) -> None:
-    """gRPC's core would buffer all of them before the node has read the first."""
+    """Together they are larger than the node's memory."""
 
     async def run() -> None:
         async with Admin("127.0.0.1:9090") as admin, AsyncExitStack() as channels:

@@ -1,4 +1,4 @@
-"""Writes and reads numbered records with whichever SDK Python finds: `load.py BOOTSTRAP TOPIC`.
+"""Writes and reads numbered records with whichever SDK Python finds: `load.py BOOTSTRAP|CLIENT.toml TOPIC`.
 
 It stops writing when its input ends, and exits with 0 if it has read each record once and in order.
 """
@@ -11,10 +11,10 @@ import ottla
 PARTITIONS, RECORDS_PER_ROUND = 3, 30
 
 
-async def main(bootstrap: str, topic: str) -> None:
+async def main(access: str, topic: str) -> None:
     """Print the SDK's location first, and the number of records last."""
     input_ended = asyncio.create_task(asyncio.to_thread(sys.stdin.read))
-    sent = 0
+    sent, bootstrap = 0, ottla.ClientConfig.from_file(access) if access.endswith(".toml") else access
     async with ottla.Producer(bootstrap) as producer, ottla.Consumer(bootstrap) as consumer:
         consumer.assign([(topic, partition) for partition in range(PARTITIONS)], start=0)
         print(ottla.__file__, flush=True)

@@ -8,10 +8,11 @@ import hashlib
 import os
 import random
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from subprocess import PIPE
 from typing import Any
@@ -38,16 +39,32 @@ pytestmark = pytest.mark.level("nightly")
 CURRENT: Program = {**os.environ, "PYTHONPATH": str(ROOT)}
 
 
+@contextmanager
+def dropping(port: int) -> Iterator[None]:
+    """Let no connection to a port be answered, as behind a firewall: its backlog is full, and nobody accepts."""
+    with socket.create_server(("127.0.0.1", port), backlog=0), socket.create_connection(("127.0.0.1", port)):
+        yield
+
+
 class MixedNodes:
     """Runs each node of a local cluster with a program of its own."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self.cluster = cluster
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.first_control_port = 0
+        """If set, nodes of 0.6.0 have their second ports from here on, which a firewall blocks for the others."""
+        self._firewalls = {node.node_id: ExitStack() for node in cluster.nodes}
 
     def start(self, node_id: int, program: Program) -> None:
         """Start a node without waiting for it."""
         node = self.cluster.nodes[node_id - 1]
+        self._firewalls[node_id].close()
+        if self.first_control_port:
+            port = self.first_control_port + node_id
+            if program is CURRENT:
+                self._firewalls[node_id].enter_context(dropping(port))
+            program = {**program, "OTTLA_PEER_CONTROL_PORT": str(port)}
         with node.log.open("ab") as log:
             self.processes[node_id] = subprocess.Popen(
                 [sys.executable, "-m", "ottla", "server", "--config", node.config],
@@ -79,14 +96,20 @@ class MixedNodes:
             process.terminate()
         for process in self.processes.values():
             process.wait(LIMIT_S)
+        for firewall in self._firewalls.values():
+            firewall.close()
 
 
 @pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[MixedNodes]:
-    """The nodes of a new cluster."""
+def nodes(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MixedNodes]:
+    """The nodes of a new cluster. Its parameter is "plain", "TLS" or "firewall"."""
+    network = getattr(request, "param", "plain")
     settings = {"safe.stop.timeout.ms": "60000"}
     base_port = free_base_port(3, random.Random())
-    nodes = MixedNodes(LocalCluster.init(tmp_path / "cluster", base_port=base_port, settings=settings))
+    cluster = LocalCluster.init(tmp_path / "cluster", base_port=base_port, settings=settings, secure=network == "TLS")
+    nodes = MixedNodes(cluster)
+    if network == "firewall":
+        nodes.first_control_port = free_base_port(3, random.Random())
     yield nodes
     nodes.stop()
 
@@ -97,8 +120,8 @@ def _digest(folder: Path) -> tuple[int, str]:
     return sum(1 for _ in decode_batches(data)), hashlib.sha256(data).hexdigest()
 
 
-async def _create_topics(bootstrap: str, *names: str) -> None:
-    async with Admin(bootstrap) as admin:
+async def _create_topics(cluster: LocalCluster, *names: str) -> None:
+    async with Admin(cluster.admin_access()) as admin:
         for name in names:
             await admin.create_topic(name, partitions=PARTITIONS)
 
@@ -119,7 +142,12 @@ def _transact(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "level"), [("0.6.0", 7), *((release, MIN_METADATA_LEVEL) for release in ROLLING_RELEASES)], indirect=["old"]
+    ("old", "level", "nodes"),
+    [
+        ("0.6.0", 7, "firewall"),
+        *((release, MIN_METADATA_LEVEL, each) for release in ROLLING_RELEASES for each in ("plain", "TLS")),
+    ],
+    indirect=["old", "nodes"],
 )
 def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nodes: MixedNodes, level: int) -> None:
     cluster, programs, sent = nodes.cluster, {"old-sdk": old, "new-sdk": CURRENT}, dict[str, int]()
@@ -127,11 +155,12 @@ def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nod
         nodes.start(node_id, old | {"OTTLA_INITIAL_METADATA_LEVEL": str(level)})
     nodes.wait_until_healthy()
     assert f"metadata level {level}" in command(cluster, "cluster describe")
-    asyncio.run(_create_topics(cluster.bootstrap, "transactions", *programs))
+    asyncio.run(_create_topics(cluster, "transactions", *programs))
+    access = str(cluster.security.admin_file) if cluster.is_secure else cluster.bootstrap
     with ExitStack() as stack:
         loads = {}
         for topic, program in programs.items():
-            words = [sys.executable, str(FOLDER / "load.py"), cluster.bootstrap, topic]
+            words = [sys.executable, str(FOLDER / "load.py"), access, topic]
             load = loads[topic] = stack.enter_context(subprocess.Popen(words, env=program, stdin=PIPE, stdout=PIPE))
             stack.callback(load.kill)
             assert load.stdout.readline().decode().startswith(program["PYTHONPATH"])
@@ -146,7 +175,8 @@ def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nod
         command(cluster, f"cluster raise-level {LATEST_METADATA_LEVEL}")
         nodes.replace(1, CURRENT, crashes=True)
         assert "raise-level" not in command(cluster, "cluster describe")
-        _transact(cluster)
+        if not cluster.is_secure:
+            _transact(cluster)
         for topic, load in loads.items():
             sent[topic] = int(load.communicate(timeout=LIMIT_S)[0])
     nodes.stop()
@@ -170,7 +200,7 @@ async def test_an_older_cluster_is_raised_only_after_its_nodes_have_stopped(
     for node_id in (1, 2, 3):
         nodes.start(node_id, older)
     await asyncio.to_thread(nodes.wait_until_healthy)
-    await _create_topics(cluster.bootstrap, "orders")
+    await _create_topics(cluster, "orders")
     await asyncio.to_thread(command, cluster, "produce orders before")
 
     # Beside older nodes, it waits and changes nothing, so the older release can continue.

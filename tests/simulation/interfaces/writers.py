@@ -1,6 +1,7 @@
 """The obvious program for each way to write. It returns when all records are confirmed, or raises an error."""
 
 import asyncio
+from collections import defaultdict
 from functools import partial
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
@@ -34,9 +35,9 @@ def request(keys=KEYS, *, has_id=True, **fields):
 async def repeated(stage, attempt):
     """Follow the guide's first rule, with ever more patience. A repeat has the header of gRPC's retry policy."""
     for count, limit_s in enumerate(LIMITS_S):
-        headers = (("grpc-previous-rpc-attempts", str(count)),)
+        headers = defaultdict(str, {b"grpc-previous-rpc-attempts": str(count)})
         try:
-            with patch.object(SimCall, "invocation_metadata", return_value=headers):
+            with patch.object(SimCall, "header", side_effect=headers.__getitem__):
                 async with asyncio.timeout(limit_s + 1):
                     return await attempt(stage.stub(), limit_s)
         except (grpc.aio.AioRpcError, TimeoutError) as error:

@@ -15,7 +15,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from ottla.cluster.grpc_server.errors import status_code
+from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError

@@ -9,11 +9,11 @@ from weakref import WeakSet
 
 import pytest
 
-from ottla.cluster.grpc_server.grpc_departures import until_caller_leaves
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.common.concurrency import without_cycles
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.dispatcher import Dispatcher
 from ottla.simulator.cluster import until
@@ -55,7 +55,7 @@ async def test_a_cancelled_stream_frees_its_records_without_the_garbage_collecto
     for _ in range(STREAMS):
         line: Any = Line(cluster.stream("client"), journal)
         line.say(subscribe(1))
-        work = until_caller_leaves(listener.serve(ANYBODY, line))
+        work = without_cycles(listener.serve(ANYBODY, line))
         serving = asyncio.get_running_loop().create_task(work)
         while not (await line.hear()).records:
             pass

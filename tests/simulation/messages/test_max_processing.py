@@ -10,8 +10,8 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla.cluster.grpc_server.errors import status_code
 from ottla.cluster.listeners.grpc.calls import Stream
+from ottla.cluster.listeners.grpc.errors import status_code
 from ottla.cluster.listeners.grpc.table import METHODS
 from ottla.cluster.messaging.log_access.partition_leader_client import DeleteRecordsBefore
 from ottla.errors import OttlaError

@@ -2,7 +2,7 @@
 
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
-from ottla.cluster.grpc_server.errors import to_proto
+from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.listeners.kafka.addresses import kafka_listener
 from ottla.common.commands import command_line

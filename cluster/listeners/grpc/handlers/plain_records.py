@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import NamedTuple
 
-from ottla.cluster.grpc_server.errors import to_proto
+from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError

@@ -4,13 +4,11 @@ import asyncio
 from base64 import urlsafe_b64encode
 from contextlib import suppress
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
-import grpc.aio
 import pytest
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.listeners.grpc import logins
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.authentication.login import Login
@@ -145,14 +143,6 @@ async def test_unknown_key_ids_do_not_make_other_connections_log_in_again(tmp_pa
         versions.append(verifier.version)
         file.write_text('{"keys": []}', encoding="utf-8")
     assert versions == [0, 1]
-
-
-def test_anonymous_health_watchers_are_few_and_further_ones_do_without(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(logins, "WATCHERS_MAX", 0)
-    context = Mock(abort=AsyncMock(side_effect=grpc.aio.AbortError))
-    with pytest.raises(grpc.aio.AbortError):
-        asyncio.run(logins.AnonymousHealth(Mock(), Mock())._watch(None, context))
-    assert context.abort.call_args.args[0] is grpc.StatusCode.UNIMPLEMENTED
 
 
 @pytest.mark.virtual_time

@@ -15,12 +15,9 @@ import pytest
 from ottla.certificates.authority import CLIENT, SERVER, Validity
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.certificates.errors import CertificateError
-from ottla.cluster.grpc_server.grpc_proxy import _grpc_address
 from ottla.cluster.peers.grpc_network import SERVICE
-from ottla.cluster.peers.host_names import HostNames
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError, PeerRefusedError, PeerStream
 from ottla.cluster.peers.node_network import NodeNetwork
-from ottla.cluster.peers.tcp_streams import TcpStreams
 from ottla.cluster.ports import ListeningPort
 from ottla.cluster.security.tls import handshakes
 from ottla.cluster.security.tls.peer_tls import PeerTls
@@ -56,14 +53,14 @@ def signed_by_the_peer_ca(certs: CertificateFolder, *names: str) -> bytes:
 
 
 @asynccontextmanager
-async def pair(here: PeerTls | None, there: PeerTls | None) -> AsyncIterator[tuple[NodeNetwork, Peer, int]]:
-    """Yield the network of node 1, node 2, and the port of its TCP streams."""
+async def pair(here: PeerTls | None, there: PeerTls | None) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
+    """Yield the network of node 1, and node 2."""
     peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random()) + 1}")
     first, second = NodeNetwork(1, f"{HOST}:0", lambda: "c", here), NodeNetwork(2, peer.address, lambda: "c", there)
     await second.serve(_Echo())
     try:
         async with asyncio.timeout(LIMIT_S):
-            yield first, peer, second._tcp.port
+            yield first, peer
     finally:
         await first.close()
         await second.close()
@@ -75,33 +72,32 @@ async def talks(network: NodeNetwork, peer: Peer) -> None:
         async with network.open_stream(peer, method) as stream:
             await stream.send(b"y")
             assert await stream.receive() == b"y"
-    assert not network._blocked
 
 
-async def open_tcp(tls: PeerTls | None, peer: Peer, port: int) -> None:
-    async with TcpStreams(1, lambda: "c", None, HostNames()).open(peer, port, "Raft", tls):
+async def open_stream(network: NodeNetwork, peer: Peer) -> None:
+    async with network.open_stream(peer, "Raft"):
         pass
 
 
 async def test_peers_talk_over_tls_and_refuse_plain_text(certs: CertificateFolder) -> None:
-    async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, _):
+    async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer):
         await talks(network, peer)
-    async with pair(None, tls_of(certs, 2)) as (network, peer, port):
+    async with pair(None, tls_of(certs, 2)) as (network, peer):
         with pytest.raises(PeerGoneError):
             await network.call(peer, INTRODUCE, b"", LIMIT_S)
         with pytest.raises(PeerGoneError):
-            await open_tcp(None, peer, port)
-    async with pair(tls_of(certs, 1), None) as (network, peer, _):
+            await open_stream(network, peer)
+    async with pair(tls_of(certs, 1), None) as (network, peer):
         with pytest.raises(PeerGoneError):
             await network.call(peer, INTRODUCE, b"", LIMIT_S)
 
 
 async def test_a_caller_cannot_claim_another_id(certs: CertificateFolder) -> None:
-    async with pair(tls_of(certs, 3), tls_of(certs, 2)) as (network, peer, port):
+    async with pair(tls_of(certs, 3), tls_of(certs, 2)) as (network, peer):
         with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
             await network.call(peer, INTRODUCE, b"", LIMIT_S)
         with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
-            await open_tcp(tls_of(certs, 3), peer, port)
+            await open_stream(network, peer)
 
 
 def test_a_host_can_claim_only_the_nodes_that_its_certificate_names(certs: CertificateFolder) -> None:
@@ -125,12 +121,12 @@ def test_a_host_can_claim_only_the_nodes_that_its_certificate_names(certs: Certi
 
 
 async def test_a_listener_cannot_claim_another_id(certs: CertificateFolder) -> None:
-    async with pair(tls_of(certs, 1), tls_of(certs, 3)) as (network, peer, port):
+    async with pair(tls_of(certs, 1), tls_of(certs, 3)) as (network, peer):
         with pytest.raises(PeerGoneError):
             await network.call(peer, INTRODUCE, b"", LIMIT_S)
         assert network.grpc._limited_log._counts, "the operator is told"
-        with pytest.raises(OSError, match="mismatch"):
-            await open_tcp(tls_of(certs, 1), peer, port)
+        with pytest.raises(PeerGoneError, match="mismatch"):
+            await open_stream(network, peer)
 
 
 @pytest.mark.parametrize("kind", ["client", "other CA", "other cluster", "no node", "two nodes"])
@@ -147,9 +143,9 @@ def test_other_certificates_are_refused(certs: CertificateFolder, tmp_path: Path
     impostor.client_context = client_context(certs.peer_ca, tmp_path / "own.pem")
 
     async def run() -> None:
-        async with pair(None, tls_of(certs, 2)) as (_, peer, port):
-            with pytest.raises((PeerGoneError, ConnectionError)):
-                await open_tcp(impostor, peer, port)
+        async with pair(impostor, tls_of(certs, 2)) as (network, peer):
+            with pytest.raises(PeerGoneError):
+                await open_stream(network, peer)
             credentials = grpc.ssl_channel_credentials(certs.peer_ca.read_bytes(), pem, pem)
             options = [("grpc.ssl_target_name_override", impostor.name_of(2))]
             async with grpc.aio.secure_channel(peer.address, credentials, options) as channel:
@@ -175,7 +171,7 @@ def test_nodes_in_adjacent_steps_of_the_migration_talk(certs: CertificateFolder,
         return tls_of(certs, node_id, listens=number >= 2, migrates=number < 3) if number else None
 
     async def run() -> None:
-        async with pair(step(first, 1), step(second, 2)) as (network, peer, _):
+        async with pair(step(first, 1), step(second, 2)) as (network, peer):
             await talks(network, peer)
 
     asyncio.run(run())
@@ -186,7 +182,7 @@ def test_one_address_cannot_hold_all_handshakes(certs: CertificateFolder, monkey
     monkeypatch.setattr(handshakes, "HANDSHAKE_TIMEOUT_S", 10 * LIMIT_S)
 
     async def run() -> None:
-        async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, _), AsyncExitStack() as stack:
+        async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer), AsyncExitStack() as stack:
             silent = [await asyncio.open_connection(HOST, int(peer.address.rpartition(":")[2])) for _ in range(8)]
             for _, writer in silent:
                 stack.callback(writer.close)
@@ -198,24 +194,10 @@ def test_one_address_cannot_hold_all_handshakes(certs: CertificateFolder, monkey
     asyncio.run(run())
 
 
-async def test_a_call_that_bypasses_the_listener_is_refused(certs: CertificateFolder) -> None:
-    network = NodeNetwork(2, f"{HOST}:0", lambda: "c", tls_of(certs, 2))
-    await network.serve(_Echo())
-    assert network.grpc._proxy is not None
-    try:
-        async with grpc.aio.insecure_channel(_grpc_address(network.grpc._proxy._target)) as channel:
-            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{INTRODUCE}")
-            with pytest.raises(grpc.aio.AioRpcError, match="did not come through"):
-                await call(b"", timeout=LIMIT_S, metadata=(("ottla-source", "1"), ("ottla-target", "2")))
-    finally:
-        await network.close()
-
-
 @pytest.mark.needs("linux")
 async def test_the_kernel_gives_up_connections_on_which_nothing_is_confirmed(certs: CertificateFolder) -> None:
-    async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, port), network.open_stream(peer, "Raft"):
-        for each in (port, int(peer.address.rpartition(":")[2])):
-            assert list(unconfirmed_ms(each)) == [2000, 2000]
+    async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer), network.open_stream(peer, "Raft"):
+        assert list(unconfirmed_ms(int(peer.address.rpartition(":")[2]))) == [2000, 2000]
 
 
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")

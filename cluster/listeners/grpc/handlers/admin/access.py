@@ -1,8 +1,8 @@
 """AdminService's methods for ACLs and users."""
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.calls import Call
+from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
 from ottla.cluster.security.authorization.acl_rules import AccessQuestion
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.scram_users import DescribedUser, RequestedCredential, ScramUserService

@@ -4,9 +4,9 @@ from itertools import groupby
 from uuid import UUID
 
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.grpc_server.errors import to_proto
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.calls import Call
+from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply
 from ottla.cluster.object_storage.service import ObjectStorageService, PartitionLoss

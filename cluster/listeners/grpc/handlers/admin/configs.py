@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Mapping
 
 from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
-from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.calls import Call
+from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.client_quotas import ClientQuotaService, NameMatch, QuotaFilter
 from ottla.errors import OttlaError

@@ -1,8 +1,8 @@
 """AdminService's methods for the cluster's metadata, topics and partitions."""
 
 from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
-from ottla.cluster.grpc_server.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.calls import Call
+from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
 from ottla.cluster.listeners.grpc.handlers import metadata as grpc_metadata
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.security.authorization.authorizer import Authorizer

@@ -20,8 +20,8 @@ from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.groups.kind import CLASSIC, GroupView
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.views import ConsumerGroupView
-from ottla.cluster.grpc_server.errors import to_proto
 from ottla.cluster.listeners.grpc.calls import Call
+from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import described_consumer
 from ottla.cluster.listeners.grpc.handlers.groups.share_groups import delete_start_offsets, described_share_group
 from ottla.cluster.peers.network import TrafficClass

@@ -10,8 +10,8 @@ from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.grpc_server.errors import of_code, to_proto
 from ottla.cluster.listeners.grpc.calls import Call, Stream
+from ottla.cluster.listeners.grpc.errors import of_code, to_proto
 from ottla.cluster.listeners.grpc.handlers.groups.admin import GrpcGroupAdmin
 from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
     heartbeat_request,

@@ -5,8 +5,8 @@ from ottla.cluster.groups.errors import InvalidGroupRequestError
 from ottla.cluster.groups.kind import SHARE
 from ottla.cluster.groups.offsets import OffsetPartition
 from ottla.cluster.groups.share.state import ASSIGNOR, ShareGroupState, ShareMember
-from ottla.cluster.grpc_server.errors import to_proto
 from ottla.cluster.listeners.assignments import encoded_assignment
+from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import UNKNOWN
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.shares.groups import ShareGroupService

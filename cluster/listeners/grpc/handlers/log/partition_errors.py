@@ -1,7 +1,7 @@
 """Errors of partitions, with the leader's address."""
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.grpc_server.errors import to_proto
+from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata

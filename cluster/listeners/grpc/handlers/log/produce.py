@@ -251,8 +251,6 @@ class _StreamSession:
         while True:
             await self._has_responses.wait()
             while self._responses:
-                if len(self._responses) > 1:
-                    self._stream.expect_more()
                 await self._stream.write(self._responses[0][0])
                 _, results, began_ns, committed_ns = self._responses.popleft()
                 slow_requests.note_answered("StreamProduce", self._caller, results, began_ns, committed_ns)

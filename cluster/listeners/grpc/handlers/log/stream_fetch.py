@@ -168,9 +168,7 @@ class _FetchStream:
             self._fetch.round_limiter.call(self._slot_granted.set)
 
     async def send(self) -> None:
-        """Send responses while there is credit, one per slot, with keepalives in between. This never ends during a
-        write: gRPC would report the end of the call as a bug.
-        """
+        """Send responses while there is credit, one per slot, with keepalives in between."""
         while True:
             await self._slot_granted.wait()
             self._slot_granted.clear()

@@ -257,7 +257,6 @@ class _ConsumeSession:
 
     async def send(self, reservation: Reservation) -> OttlaError | None:
         """Send responses, with keepalives in between. Returns the error that ends the call, if any."""
-        # This never ends during a write: gRPC would report the end of the call as a bug.
         consumer, state = self._consumer, self._consumer.state
         while state.error is None and not state.has_ended:
             await reservation.wait_for_room()

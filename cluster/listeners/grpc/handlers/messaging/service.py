@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
-from ottla.cluster.grpc_server.open_calls import OpenCalls
 from ottla.cluster.limits.send_budget import SendBudget, UnreadResponsesError
 from ottla.cluster.listeners.grpc.calls import Call, Stream
 from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
@@ -37,44 +36,42 @@ class GrpcMessaging:
         self._pull = pull
         self._consume = consume
         self._read = read
-        self._calls = OpenCalls()
 
     def Publish(self, request: pb.PublishRequest, call: Call) -> Coroutine[Any, Any, pb.PublishResponse]:
         """Publish the records of one request."""
         call.refuse_repeat_without_id(request.request_id)
-        return self._calls.finish(self._publish.publish(call.caller, request, call.time_remaining()))
+        return self._publish.publish(call.caller, request, call.time_remaining())
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, call: Call) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
         call.refuse_repeat_without_id(request.request_id)
-        return await self._calls.finish(self._atomic.publish(call.caller, request, call.time_remaining()))
+        return await self._atomic.publish(call.caller, request, call.time_remaining())
 
     async def PublishConditional(
         self, request: pb.PublishConditionalRequest, call: Call
     ) -> pb.PublishConditionalResponse:
         """Publish the records of one request unless their keys were written since a cursor."""
-        return await self._calls.finish(self._conditional.publish(call.caller, request, call.time_remaining()))
+        return await self._conditional.publish(call.caller, request, call.time_remaining())
 
     async def StreamPublish(self, stream: Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]) -> None:
         """Publish the records of many requests on one stream."""
-        await self._calls.finish(stream_publish.serve(self._publish, stream.caller, stream))
+        await stream_publish.serve(self._publish, stream.caller, stream)
 
     async def Read(self, stream: Stream[pb.ReadRequest, pb.ReadResponse]) -> None:
         """Stream a topic's records to a client that keeps its own cursor."""
         request = await stream.read() or pb.ReadRequest()
         stream.raise_decoding_error()
         reservation = self._unsent.reserve(stream.caller.principal, stream.peer())
-        await self._calls.finish(self._read.serve(stream.caller, request, reservation, stream.write))
+        await self._read.serve(stream.caller, request, reservation, stream.write)
 
     async def Consume(self, stream: Stream[pb.ConsumeRequest, pb.ConsumeResponse]) -> None:
         """Serve a group member's stream."""
-        await self._calls.finish(self._consume.serve(stream.caller, stream))
+        await self._consume.serve(stream.caller, stream)
 
     async def Pull(self, request: pb.PullRequest, call: Call) -> pb.PullResponse:
         """Lease some records to the client."""
         caller = call.caller
-        work = self._pull.pull(caller, request, call.time_remaining())
-        response = await self._calls.finish(work)
+        response = await self._pull.pull(caller, request, call.time_remaining())
         if response.records:
             reservation = self._unsent.reserve(caller.principal, call.peer()).release_after_task()
             self._pull.trim(caller, request, response, reservation.room_bytes)
@@ -86,7 +83,7 @@ class GrpcMessaging:
             if task.cancelled() or task.exception() is not None:
                 self._pull.undelivered(caller, request, response)
 
-        # gRPC sends the response in the same task.
+        # The server sends the response in the same task.
         task = asyncio.current_task()
         assert task is not None
         task.add_done_callback(sent)
@@ -94,8 +91,4 @@ class GrpcMessaging:
 
     async def Acknowledge(self, request: pb.AcknowledgeRequest, call: Call) -> pb.AcknowledgeResponse:
         """Process acknowledgements of pulled records."""
-        return await self._calls.finish(self._pull.acknowledge(call.caller, request, call.time_remaining()))
-
-    async def close(self) -> None:
-        """End all calls, so that their clients use other nodes."""
-        await self._calls.close()
+        return await self._pull.acknowledge(call.caller, request, call.time_remaining())

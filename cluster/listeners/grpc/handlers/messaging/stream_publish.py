@@ -21,15 +21,6 @@ MAX_IN_FLIGHT = 1000
 """Number of unanswered requests of one stream above which the stream is not read."""
 MAX_RECORDS_IN_FLIGHT = 100_000
 """The same for their records. It limits the size of unread responses, which have an entry for each record."""
-PIPELINING_REQUESTS, LINGER_S, MAX_LINGERS = 8, 0.002, 15
-"""While a stream has this many unanswered requests, new ones wait until none has arrived for `LINGER_S`, but at most
-`MAX_LINGERS` times as long.
-
-An iteration of the event loop reads only one burst of a stream's messages, and on grpc.aio's server only one message.
-If each began a round, the rounds would keep the loop too busy to read the next ones, and so they would stay small.
-"""
-LINGER_BYTES = 256 << 10
-"""Requests of this total size are enough for a round."""
 
 ClientStream = Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]
 
@@ -81,8 +72,6 @@ class _PublishStream:
         self._has_written = asyncio.Event()
         self._is_reading = True
         self._is_closed = False
-        self._lingering: list[_PendingPublish] = []
-        self._linger_timer: asyncio.TimerHandle | None = None
 
     async def read_requests(self) -> None:
         """Read requests until the client ends the stream or one has failed."""
@@ -93,7 +82,6 @@ class _PublishStream:
             await self._running.wait_for_room()
             # No variable may keep the message while the stream waits.
             await self._accept(await self._stream.read())
-        self._submit_lingering()
         self._has_result.set()
 
     async def _accept(self, message: pb.StreamPublishRequest | None) -> None:
@@ -113,28 +101,8 @@ class _PublishStream:
                 error.__cause__ = error.__context__ = None
                 self._finish(pending, error.with_traceback(None))
                 return
-        self._lingering.append(pending)
-        if self._linger_timer is None:
-            self._linger(0, MAX_LINGERS if len(self._unanswered) > PIPELINING_REQUESTS else 0)
-
-    def _linger(self, previous_count: int, lingers_left: int) -> None:
-        count = len(self._lingering)
-        if lingers_left and count > previous_count and sum(pending.size for pending in self._lingering) < LINGER_BYTES:
-            self._linger_timer = asyncio.get_running_loop().call_later(LINGER_S, self._linger, count, lingers_left - 1)
-        else:
-            self._submit_lingering()
-
-    def _submit_lingering(self) -> None:
-        self._stop_lingering()
-        for pending in self._lingering:
-            pending.outcomes.extend(map(self._submit, pending.publishes))
-            self._collect_outcomes(pending)
-        self._lingering.clear()
-
-    def _stop_lingering(self) -> None:
-        if self._linger_timer is not None:
-            self._linger_timer.cancel()
-            self._linger_timer = None
+        pending.outcomes.extend(map(self._submit, pending.publishes))
+        self._collect_outcomes(pending)
 
     def _submit(self, publish: PartitionPublish) -> Outcome:
         # Delayed and immediate records have different destinations.
@@ -179,8 +147,6 @@ class _PublishStream:
             elif isinstance(result, OttlaError):
                 return result
             else:
-                if len(unanswered) > 1 and unanswered[1].result is not None:
-                    self._stream.expect_more()
                 await self._stream.write(result)
                 self._unanswered_records -= unanswered.popleft().records
                 self._has_written.set()
@@ -189,6 +155,5 @@ class _PublishStream:
     def close(self) -> None:
         """Stop sending. The client must retry what was not answered."""
         self._is_closed = True
-        self._stop_lingering()
         for order in self._orders.values():
             order.stop_sending()

@@ -2,7 +2,6 @@
 write (redpanda #5355, KAFKA-14034).
 """
 
-import asyncio
 import importlib
 import os
 import re
@@ -21,7 +20,7 @@ import ottla.storage.errors
 import ottla.storage.producers.errors
 from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
-from ottla.cluster.grpc_server.errors import abort, of_code, status_code, to_proto
+from ottla.cluster.listeners.grpc.errors import of_code, status_code, to_proto
 from ottla.cluster.membership.admission import VoterError
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import common_pb2 as pb
@@ -38,6 +37,7 @@ TABLE = {
     "ControllerUnavailableError": (7, True, CODE.DEADLINE_EXCEEDED),
     "NotCaughtUpError": (8, True, CODE.UNAVAILABLE),
     "BatchTooLargeError": (10, False, CODE.INVALID_ARGUMENT),
+    "StoppingError": (8, True, CODE.UNAVAILABLE),
     "InternalTopicError": (17, False, CODE.INVALID_ARGUMENT),
     "NotEnoughReplicasError": (19, True, CODE.UNAVAILABLE),
     "EarlierBatchFailedError": (19, True, CODE.UNAVAILABLE),
@@ -143,16 +143,3 @@ def test_a_coordinator_error_code_converts_like_its_exception(kind: type[OttlaEr
 
 def test_code_zero_is_not_an_error() -> None:
     assert of_code(0, "group g") is None
-
-
-class Gone:
-    """The context of a caller that has left."""
-
-    async def abort(self, *_: object) -> None:
-        raise grpc.aio.InternalError("Failed")
-
-
-def test_aborting_after_the_client_left_cancels_the_handler() -> None:
-    """grpc.aio does not cancel a handler that is about to abort. An AssertionError was logged a second later."""
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(abort(Gone(), ottla.kraft.metadata.errors.InvalidRequestError("said")))

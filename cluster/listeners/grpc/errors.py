@@ -2,18 +2,13 @@
 calls.
 """
 
-import asyncio
-from typing import NoReturn
-
 import grpc
-import grpc.aio
 from google.protobuf.any_pb2 import Any
 from google.protobuf.duration_pb2 import Duration
 from google.rpc.error_details_pb2 import ErrorInfo, RetryInfo
 from google.rpc.status_pb2 import Status
-from grpc_status.rpc_status import to_status
 
-from ottla.cluster.grpc_server.caller import Context
+from ottla.cluster.grpc_transport import headers
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.v1 import common_pb2 as pb
@@ -134,17 +129,12 @@ def status_of(error: OttlaError) -> Status:
     return Status(code=status_code(error).value[0], message=str(error), details=details)
 
 
-async def abort(context: Context, error: OttlaError) -> NoReturn:
-    """End a call with status and details."""
+def call_status(error: OttlaError) -> headers.Status:
+    """Return the status that ends a call with this error."""
     # A frame of the traceback may refer to the error. That cycle would keep the call's requests in memory.
     error.__traceback__ = None
-    rich = to_status(status_of(error))
-    try:
-        await context.abort(rich.code, rich.details or "", rich.trailing_metadata or ())
-    except grpc.aio.InternalError:
-        # The client has disconnected. grpc.aio does not cancel a handler that is just ending its call.
-        raise asyncio.CancelledError from None
-    raise AssertionError("abort does not return")
+    details = ("grpc-status-details-bin", status_of(error).SerializeToString())
+    return headers.Status(status_code(error), str(error), (details,))
 
 
 def _duration(milliseconds: int) -> Duration:

@@ -1,24 +1,13 @@
-"""Ends open calls with UNAVAILABLE when their node stops, so that clients switch to another node.
-
-gRPC's server would end them with CANCELLED, which clients do not retry.
-"""
+"""Ends open HTTP calls with UNAVAILABLE when their node stops, so that clients switch to another node."""
 
 import asyncio
 from collections.abc import Awaitable
 from typing import Any
 
+from ottla.cluster.errors import StoppingError
 from ottla.common.concurrency import wait_for_futures
-from ottla.errors import ErrorCode, OttlaError
 
 CLOSE_TIMEOUT_S = 1.0
-STOPPING = "this node is stopping: send the request to another node"
-
-
-class StoppingError(OttlaError):
-    """The node is stopping. It may or may not have processed the request."""
-
-    code = ErrorCode.BROKER_NOT_AVAILABLE
-    retriable = True
 
 
 class OpenCalls:
@@ -31,7 +20,7 @@ class OpenCalls:
     def refuse_if_stopping(self) -> None:
         """Raise StoppingError if the node stops. `finish` cannot end work that never waits."""
         if self._closing:
-            raise StoppingError(STOPPING)
+            raise StoppingError
 
     async def finish[T](self, work: Awaitable[T]) -> T:
         """Return the result of `work`. Raises StoppingError if the node stops first."""
@@ -47,7 +36,7 @@ class OpenCalls:
             if not self._closing:
                 raise
             task.uncancel()
-            raise StoppingError(STOPPING) from None
+            raise StoppingError from None
         finally:
             self._tasks.discard(task)
             # Avoid a reference cycle: a cancellation refers to this frame, and the task to the cancellation.
