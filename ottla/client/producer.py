@@ -345,10 +345,11 @@ class Producer(RecordAccumulator):
         Raises:
             UndeliveredError: Records have failed whose futures were discarded.
         """
-        while not self.idle:
-            self._background.check()
-            self._settled.clear()
-            await self._settled.wait()
+        with self._sender.flushing():
+            while not self.idle:
+                self._background.check()
+                self._settled.clear()
+                await self._settled.wait()
         self.unreported.raise_failures()
 
     @property

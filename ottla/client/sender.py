@@ -9,7 +9,8 @@ the epoch, so such a gap fails the transaction.
 
 import asyncio
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 import grpc.aio
 import msgspec
@@ -105,7 +106,7 @@ class Sender:
         self._wake = asyncio.Event()
         self._stale = asyncio.Event()
         self._identity: tuple[int, int] | None = None
-        self._linger_s = settings.linger_s
+        self._open_flushes = 0
         self._settled = asyncio.Event()
         self.failure: Exception | None = None
         """The error of the first batch that has failed since `begin_transaction`."""
@@ -116,7 +117,7 @@ class Sender:
         """Send with a new epoch, and with new queues, which late responses of earlier transactions do not affect."""
         assert self.idle, "the last transaction has delivered or abandoned its batches"
         self._queues.clear()
-        self._identity, self._linger_s, self.failure = (producer_id, epoch), self._settings.linger_s, None
+        self._identity, self.failure = (producer_id, epoch), None
         self.obstacle = None
 
     @property
@@ -124,13 +125,22 @@ class Sender:
         """Whether a record was queued since `begin_transaction`."""
         return bool(self._queues)
 
+    @contextmanager
+    def flushing(self) -> Iterator[None]:
+        """Let no batch linger during the block."""
+        self._open_flushes += 1
+        self._wake.set()
+        try:
+            yield
+        finally:
+            self._open_flushes -= 1
+
     async def flush_transaction(self) -> None:
         """Send all batches at once and wait for their acknowledgements. Raises the first failure."""
-        self._linger_s = 0.0
-        self._wake.set()
-        while self.failure is None and not self.idle:
-            self._settled.clear()
-            await self._settled.wait()
+        with self.flushing():
+            while self.failure is None and not self.idle:
+                self._settled.clear()
+                await self._settled.wait()
         if self.failure is not None:
             raise self.failure
 
@@ -226,7 +236,7 @@ class Sender:
         """Send all batches that are ready. Returns when the next one is ready, or None to wait for an event."""
         next_s: float | None = None
         by_node: dict[int, list[PartitionQueue]] = {}
-        if (linger_s := self._linger_s) is None:
+        if (linger_s := 0.0 if self._open_flushes else self._settings.linger_s) is None:
             linger_s = BUSY_LINGER_S if any(link.oldest for link in self._links.values()) else 0.0
         for queue in self._busy:
             ready_s = queue.ready_at_s(linger_s, self._settings.batch_size)

@@ -41,6 +41,16 @@ async def test_an_idle_producer_lingers_only_if_it_was_asked_to(times_of, linger
         assert sent_s == [pytest.approx(began_s + wait_s, abs=1e-4)]
 
 
+async def test_a_flush_ends_the_linger_only_for_the_records_before_it(times_of):
+    async with running() as cluster, ottla.Producer(addresses(cluster), linger_ms=5000) as producer:
+        await producer.send_and_wait(TOPIC, b"first")
+        sent_s, began_s = times_of(BrokerLink, "send"), asyncio.get_running_loop().time()
+        await producer.send(TOPIC, b"flushed")
+        await producer.flush()
+        await producer.send_and_wait(TOPIC, b"later")
+        assert [round(time_s - began_s) for time_s in sent_s] == [0, 5]
+
+
 async def test_a_stream_of_records_still_fills_batches(times_of):
     async with running() as cluster, ottla.Producer(addresses(cluster)) as producer:
         await producer.send_and_wait(TOPIC, b"first", partition=0)
