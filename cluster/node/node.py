@@ -126,8 +126,10 @@ class Node:
                 try:
                     await self._serve(environment, node_listeners, endpoints, http, network)
                 finally:
-                    for listener in node_listeners.kafka:
-                        listener.free_port()
+                    for grpc in node_listeners.grpc:
+                        grpc.free_port()
+                    for kafka in node_listeners.kafka:
+                        kafka.free_port()
                 serving_http.cancel()
                 closing.cancel()
                 renewing.cancel()

@@ -67,9 +67,9 @@ class GrpcListener:
         policy = ServerPolicy(
             call_status(StoppingError()), STATUSES[RefusalReason.MEMORY], count_refusal, login_timeout_s
         )
-        listening = ListeningPort(endpoint, security)
-        self.port = listening.number
-        self.server = Server(listening, CallMemory(shares.held_bytes, shares.incomplete_bytes), policy)
+        self._listening = ListeningPort(endpoint, security)
+        self.port = self._listening.number
+        self.server = Server(self._listening, CallMemory(shares.held_bytes, shares.incomplete_bytes), policy)
         self._health = Health(SERVICES)
         self._is_stopping = False
 
@@ -91,3 +91,7 @@ class GrpcListener:
     async def close(self) -> None:
         """End all calls with UNAVAILABLE, and release the port."""
         await self.server.stop()
+
+    def free_port(self) -> None:
+        """Release the port of a listener that may never have started."""
+        self._listening.stop_accepting()

@@ -82,10 +82,13 @@ class Group:
             charge_quota=lambda *_: None,
         )
 
-        async def read() -> bytes:
+        async def read(_max_bytes: int) -> bytes:
             return (await client.read()).SerializeToString()
 
-        context: Any = SimpleNamespace(read=read, write=client.write, peer=client.peer)
+        async def write(response: bytes) -> None:
+            await client.write(pb.ConsumeResponse.FromString(response))
+
+        context: Any = SimpleNamespace(read=read, write=write, peer=client.peer())
         try:
             await consume_handler(broker).serve(
                 ANYBODY, Stream(ANYBODY, context, METHODS["Consume"], quotas, any_slot())
