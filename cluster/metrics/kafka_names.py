@@ -148,7 +148,7 @@ def _refused_calls(facts: NodeSnapshot) -> Family:
     return Family(
         "ottla_grpc_refused_calls_total",
         MetricKind.COUNTER,
-        "gRPC calls that were refused because of overload, by their queue and the reason.",
+        "gRPC calls refused in an overload, by queue and reason: full, deadline, or memory, which has no queue.",
         [Sample(labels(queue=queue, reason=reason), count) for (queue, reason), count in facts.refused_calls],
     )
 
