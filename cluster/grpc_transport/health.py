@@ -18,7 +18,9 @@ REQUEST_BYTES_MAX = 32 << 10
 class Health:
     """Reports one state for the node and for all its services."""
 
-    def __init__(self, services: Iterable[str]) -> None:
+    def __init__(self, services: Iterable[str], *, reads_requests: bool = True) -> None:
+        """Without `reads_requests`, it knows every service: callers without a login must get no memory for requests."""
+        self._reads_requests = reads_requests
         self._services = {"", *services}
         self._state = HealthCheckResponse(status=HealthCheckResponse.NOT_SERVING).status
         self._changed = asyncio.Event()
@@ -45,5 +47,7 @@ class Health:
                 await call.write(HealthCheckResponse(status=(sent := state)).SerializeToString())
 
     async def _asks_for_known_service(self, call: IncomingCall) -> bool:
+        if not self._reads_requests:
+            return True
         request = await decode_request(HealthCheckRequest, await call.read(REQUEST_BYTES_MAX))
         return request.service in self._services

@@ -70,7 +70,7 @@ class GrpcListener:
         self._listening = ListeningPort(endpoint, security)
         self.port = self._listening.number
         self.server = Server(self._listening, CallMemory(shares.held_bytes, shares.incomplete_bytes), policy)
-        self._health = Health(SERVICES)
+        self._health = Health(SERVICES, reads_requests=not security.requires_login)
         self._is_stopping = False
 
     async def start(self, services: GrpcServices, dispatcher: Dispatcher) -> None:
