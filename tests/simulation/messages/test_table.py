@@ -206,7 +206,11 @@ async def test_an_attempt_in_doubt_has_an_unknown_outcome_after_a_rebuild() -> N
                 while not replica(cluster).log.state.purged_offset:
                     await compact(cluster)
 
-        with attempts(fail(LOST, after=fall_behind), fail(TOO_OLD)), pytest.raises(ottla.UnknownOutcomeError):
+        async def renewed(_: Send) -> None:
+            pytest.fail("the old state cannot show whether the first attempt was stored")
+
+        plan = fail(LOST, after=fall_behind), fail(TOO_OLD), renewed
+        with attempts(*plan), pytest.raises(ottla.UnknownOutcomeError):
             await table.update(KEY, Increment())
 
 
