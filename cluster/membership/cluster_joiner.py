@@ -173,10 +173,11 @@ class ClusterJoiner:
         """Find nodes that reach this one but have another address than the log and the settings say.
 
         Otherwise a follower would receive its leader's messages but fail to answer them, and repeatedly consider it
-        dead.
+        dead. A node that has missed changes of the members may have no address of its leader at all.
         """
         for node_id, address in sorted(self._dialled_from.items()):
-            if node_id not in self._links.broken:
+            is_unknown_leader = node_id == self._driver.node.leader_id and node_id not in self._addresses()
+            if node_id not in self._links.broken and not is_unknown_leader:
                 continue
             introduction = await request_introduction(self._network, Peer(node_id, address))
             if self._dialled_from.get(node_id) != address:

@@ -128,3 +128,28 @@ async def test_a_voter_that_only_lost_touch_keeps_the_address_that_the_others_kn
     await asked.quorum.join({leader.node_id: cluster.address(leader.node_id)}, join)
     assert leader.driver.node.membership == before
     await cluster.stop()
+
+
+@pytest.mark.virtual_time
+async def test_a_voter_answers_a_leader_that_was_no_member_when_it_stopped() -> None:
+    cluster = SimCluster(5, 5)
+    cluster.start_all()
+    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
+    leader = await _at_leader(cluster)
+    absent, returning = [node_id for node_id in range(1, 6) if node_id != leader.node_id][:2]
+    await leader.quorum.remove(returning)
+    await until(lambda: returning not in _voters(cluster.node(absent).broker), 10, "the removal is known")
+    await asyncio.sleep(1)
+    await cluster.node(absent).cut_power()
+    await cluster.node(returning).leave()
+    cluster.node(returning).start()
+    await until(lambda: returning in leader.driver.node.membership.learners, 20, "back, as a learner")
+    await leader.quorum.add(returning)
+    await leader.quorum.transfer(returning)
+    await until(lambda: cluster.node(returning).broker.controller.active, 10, "the new leader")
+
+    cluster.node(absent).start()
+    await until(
+        lambda: (broker := cluster.node(absent).broker) and returning in _voters(broker), 20, "the voter catches up"
+    )
+    await cluster.stop()
