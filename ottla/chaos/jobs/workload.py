@@ -68,7 +68,7 @@ class JobClients:
     async def finish_jobs(self, timeout_s: float) -> None:
         """Check that the calm queue moves, and then that its workers can finish every job."""
         tracker, now_s = self._tracker, asyncio.get_running_loop().time
-        with self._usual_disks():
+        with self._usual_speed():
             await asyncio.sleep(CALM_AFTER_S)
             tracker.calm_from_s = now_s()
             self._bursts.put_nowait("busy when calm")
@@ -88,11 +88,15 @@ class JobClients:
             self._recorder.record_violation("stalled-queue", text)
 
     @contextmanager
-    def _usual_disks(self) -> Iterator[None]:
+    def _usual_speed(self) -> Iterator[None]:
+        # A restore point holds the commits of groups for several requests, which the simulator otherwise delays.
+        network = self._target.cluster.network
+        slow_methods, network.slow_methods = network.slow_methods, {}
         disks = {node.disk: node.disk.sync_seconds for node in self._target.cluster.nodes}
         for disk, sync_s in disks.items():
             disk.sync_seconds = min(sync_s, CALM_SYNC_S)
         yield
+        network.slow_methods = slow_methods
         for disk, sync_s in disks.items():
             disk.sync_seconds = sync_s
 
