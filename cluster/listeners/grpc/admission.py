@@ -24,8 +24,9 @@ EXPECTED_FRACTION = 0.7
 REFUSALS_PER_TICK = 200
 MANY_CALLS, BUSY_DELAY_S = 100, 0.001
 """With more calls than these, and a loop that is this late, the node is short of CPU."""
-BUSY_HORIZON_S = RESERVATION_S / 2
-"""It then admits only what it answers well within this time, which is what a modest client beside a flood waits."""
+BUSY_HORIZON_S = RESERVATION_S
+"""It then admits only what it answers well within this time, which is what a modest client beside a flood waits.
+With less, fewer records share a write. Each then costs more, so the rate falls, and with it the number admitted."""
 
 
 class Queue(enum.Enum):
