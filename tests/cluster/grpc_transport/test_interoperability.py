@@ -250,8 +250,12 @@ async def test_calls_leave_no_reference_cycles():
             tasks.create_task(service.sleep(call))
             await service.sleep(call)
 
+    def server_calls():
+        return {kept for kept in gc.get_objects() if type(kept) is ServerCall}
+
     async with our_server(group=group) as (service, channel, running):
         gc.collect()
+        of_other_tests = server_calls()
         gc.disable()
         try:
             for name in ("join", "fail", "unknown"):
@@ -262,7 +266,7 @@ async def test_calls_leave_no_reference_cycles():
                 call.cancel()
             await until(lambda: not running.server.tasks)
             await asyncio.sleep(0)
-            assert not [kept for kept in gc.get_objects() if type(kept) is ServerCall]
+            assert not server_calls() - of_other_tests
         finally:
             gc.enable()
 
