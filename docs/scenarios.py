@@ -93,6 +93,7 @@ first renews their locks, which librdkafka cannot. With `expire`, it waits for a
 and `kill`, it ends without acknowledging, and a new member starts.""",
     ),
     "`[jobs]`": (scenario.JobWorkload, "After the faults, the test checks that the queue moves."),
+    "`[timers]`": (scenario.TimerWorkload, "After the faults, the test checks which records have appeared."),
     "`[counters]`": (scenario.CounterWorkload, "They often decide on a stale state, and repeat old requests."),
     "`[storage]`": (
         scenario.StorageWorkload,

@@ -137,6 +137,18 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
         "How long ago a share group has last given up a record, for a day. Take the lowest value of all nodes.",
         [Sample(labels(consumergroup=group), age_ms / 1000) for group, age_ms in facts.given_up_ages_ms],
     )
+    yield Family(
+        "ottla_scheduled_records",
+        MetricKind.GAUGE,
+        "Records that wait for their time. Add up all nodes.",
+        [Sample(labels(topic=topic), waiting) for topic, waiting, _ in facts.scheduled],
+    )
+    yield Family(
+        "ottla_scheduled_records_held",
+        MetricKind.GAUGE,
+        "Scheduled records that are due, and that their topic or their owner's rights refuse. Add up all nodes.",
+        [Sample(labels(topic=topic), held) for topic, _, held in facts.scheduled],
+    )
     yield histogram(
         "ottla_event_loop_delay_seconds",
         "Delay of timers on the event loop, which delays everything on the node.",

@@ -137,6 +137,8 @@ class NodeSnapshot(NamedTuple):
     """This comes from `ShareCounters`."""
     given_up_ages_ms: Sequence[tuple[str, int]] = ()
     """By share group."""
+    scheduled: Sequence[tuple[str, int, int]] = ()
+    """By topic: the records that this node's coordinators keep, and how many of them are held back."""
     transactions: TransactionCounts = TransactionCounts()
     backup: BackupFacts = BackupFacts()
     degradations: Sequence[Degradation] = ()

@@ -15,6 +15,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
+from ottla.cluster.listeners.grpc.handlers.messaging.scheduled import GrpcScheduled
 from ottla.cluster.listeners.grpc.metrics import NO_METRICS
 from ottla.cluster.listeners.http.connect import CALLS_MAX, ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_pages
@@ -122,10 +123,15 @@ class HttpEndpoints:
         # Idle workers leave half of the calls to the others.
         waiting = SharedLimit(CALLS_MAX // 2)
         pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic, waiting)
+        scheduled = GrpcScheduled(broker.messaging.schedules, publish)
         calls = {
             "Publish": UnaryCall(publish.publish),
             "PublishAtomic": UnaryCall(atomic.publish),
             "PublishConditional": UnaryCall(GrpcPublishConditional(publish, broker.messaging.conditional).publish),
+            "Schedule": UnaryCall(scheduled.schedule),
+            "CancelScheduled": UnaryCall(scheduled.cancel),
+            "ListScheduled": UnaryCall(scheduled.list_page),
+            "CountScheduled": UnaryCall(scheduled.count),
             "Pull": UnaryCall(pull.pull, pull.undelivered),
             "Acknowledge": UnaryCall(pull.acknowledge),
         }

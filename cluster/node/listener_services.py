@@ -23,6 +23,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
+from ottla.cluster.listeners.grpc.handlers.messaging.scheduled import GrpcScheduled
 from ottla.cluster.listeners.grpc.handlers.messaging.service import GrpcMessaging
 from ottla.cluster.listeners.grpc.server import GrpcServices
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices
@@ -73,6 +74,7 @@ def grpc_services(
         GrpcPull(broker.messaging.pulls, admin, authorizer, traffic, streams.waiting_pulls),
         GrpcConsume(broker.messaging.deliveries, admin, authorizer, traffic, unsent),
         GrpcRead(broker.messaging.reads, admin, authorizer, broker.quotas, traffic),
+        GrpcScheduled(broker.messaging.schedules, publish),
         unsent,
     )
     return GrpcServices(
@@ -87,7 +89,6 @@ def grpc_services(
             authorizer,
             broker.shares.reached_limits,
             broker.shares.troubles,
-            broker.messaging.delay_leader,
             broker.clock,
         ),
         GrpcTransactions(broker.transactions.admin, broker.transactions.open_transactions, broker.clock),

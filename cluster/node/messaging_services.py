@@ -20,6 +20,9 @@ from ottla.cluster.messaging.consumers.retry_log_deleter import RetryLogDeleter
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.delay_service import DelayService
+from ottla.cluster.messaging.delays.delivery_rules import DeliveryRules
+from ottla.cluster.messaging.delays.schedule_leader import ScheduleLeader
+from ottla.cluster.messaging.delays.schedule_service import ScheduleService
 from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
@@ -41,7 +44,10 @@ class MessagingServices:
         leader = PublishLeader(broker.produce, transactions.service, broker.replicas.pace)
         self.publish = PublishService(broker.node_id, leader, admin, rpc, authorizer, settings)
         self.delay_leader = DelayLeader(broker.replicas, partitions, clock, broker.metadata)
-        self.delays = DelayService(self.delay_leader, self.publish, admin, rpc, clock, settings, partitions)
+        rules = DeliveryRules(settings, admin, authorizer, clock)
+        self.delays = DelayService(self.delay_leader, self.publish, admin, rpc, clock, rules, partitions)
+        schedule_leader = ScheduleLeader(self.delay_leader, clock)
+        self.schedules = ScheduleService(schedule_leader, self.delays, admin, rpc, broker.environment.rng)
         self.atomic_publish = AtomicPublishService(self.publish, transactions.coordinators, transactions.location, rpc)
 
         self.leaders = PartitionLeaderClient(

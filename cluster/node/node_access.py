@@ -89,6 +89,7 @@ class NodeAccess:
         broker.transactions.admin.on_audit_event.add(self.audit.record_event)
         broker.object_storage.on_audit_event.add(self.audit.record_event)
         broker.transactions.markers.on_audit_event.add(self.audit.record_event)
+        broker.messaging.schedules.on_audit_event.add(self.audit.record_event)
         broker.groups.audit.on_audit_event.add(self.audit.record_event)
         if isinstance(broker.authorizer, StandardAuthorizer):
             broker.authorizer.on_denial.add(self._audit_denial)

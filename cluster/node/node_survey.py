@@ -106,6 +106,7 @@ class NodeSurvey:
             share_sessions=len(broker.shares.fetch.sessions),
             over_delivery_limit=self._counters.shares.over_delivery_limit,
             given_up_ages_ms=list((await broker.shares.troubles.given_up_ages_ms()).items()),
+            scheduled=await broker.messaging.delay_leader.count_by_topic(),
             transactions=await self._transactions(),
             backup=await self._backup(),
             degradations=broker.lease.health.degradations if broker.lease.holds else (),

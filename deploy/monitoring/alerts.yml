@@ -134,6 +134,13 @@ groups:
         annotations:
           summary: "Share group {{ $labels.consumergroup }} has given up records in the last day: `ottla groups describe {{ $labels.consumergroup }}` lists the latest"
 
+      - alert: OttlaScheduledRecordsHeld
+        expr: sum by (topic) (ottla_scheduled_records_held) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled records are refused by {{ $labels.topic }}: `ottla scheduled list {{ $labels.topic }}` says why"
+
       - alert: OttlaTransactionIsOld
         expr: ottla_transactions_oldest_age_seconds > 600
         labels: {severity: warning}

@@ -15,8 +15,9 @@ from ottla.app.handlers.message import Message
 from ottla.app.handlers.options import check_filter, check_topics, check_type
 from ottla.app.replies import reply_pattern
 from ottla.app.scheduled_function import scheduled
-from ottla.app.schedules.schedule import Cron, Interval, Schedule
+from ottla.app.schedules.schedule import Interval, Schedule
 from ottla.app.subscriptions import Filter, HandlerSettings, HandlerSubscription, check_subscriptions, with_retry_topics
+from ottla.common.cron import Cron, CronError
 from ottla.common.durations import Duration, seconds
 from ottla.payloads.schemas import Schemas
 from ottla.retries.core.policy import Retry
@@ -194,7 +195,11 @@ class Router:
         Raises:
             AppError: The function, the expression or the time zone is invalid.
         """
-        return self._schedule(Cron.of(expression, timezone), name, retry, timeout)
+        try:
+            times = Cron.of(expression, timezone)
+        except CronError as error:
+            raise AppError(str(error)) from None
+        return self._schedule(times, name, retry, timeout)
 
     def _schedule[F: Callable[..., Any]](
         self, times: Interval | Cron, name: str, retry: Retry | None, timeout: Duration | None

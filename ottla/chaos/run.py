@@ -27,6 +27,7 @@ from ottla.chaos.storage.restores import URL_KEY, RestoreCheck
 from ottla.chaos.storage.workload import StorageClients
 from ottla.chaos.targets.ports import TEST_RETENTION, ChaosTarget, OwnedTarget, ServiceInstances
 from ottla.chaos.targets.simulated import SimulatedTarget
+from ottla.chaos.timers.workload import TimerClients
 from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
 from ottla.common.concurrency import run_uncancelled
@@ -82,6 +83,7 @@ class ChaosRun:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self._shares = ShareClients(scenario, target, topic, self.recorder) if scenario.shares else None
         self._counters = CounterClients(scenario, target, topic, self.recorder) if scenario.counters else None
+        self._timers = TimerClients(scenario, target, topic, self.recorder) if scenario.timers else None
         self._jobs = JobClients(scenario, target, topic, self.recorder) if scenario.jobs else None
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.observer.input_topic = scenario.service.topics[0] if scenario.service else ""
@@ -138,6 +140,8 @@ class ChaosRun:
             yield "wrong-read"
         if self._counters is not None:
             yield "lost-update"
+        if self._timers is not None:
+            yield "wrong-timer"
         if self._jobs is not None:
             yield from ("wrong-job", "stalled-queue")
         if self._restores is not None:
@@ -201,6 +205,8 @@ class ChaosRun:
         self._storage.start_storage(tasks)
         if self._counters is not None:
             self._counters.start_counters(tasks)
+        if self._timers is not None:
+            self._timers.start_timers(tasks)
         if self._jobs is not None:
             self._jobs.start_jobs(tasks)
             self.observer.other_topics.append(topic_names.retry_log(self._jobs.group, self._jobs.topic))
@@ -217,6 +223,8 @@ class ChaosRun:
             disturbing.cancel()
 
     async def _finish_clients(self, tasks: asyncio.TaskGroup) -> None:
+        if self._timers is not None:
+            await self._timers.finish_timers(self.scenario.guarantees.recovery_seconds)
         if self._jobs is not None:
             await self._jobs.finish_jobs(self.scenario.guarantees.recovery_seconds)
         if self._transactions is not None:
@@ -249,12 +257,10 @@ class ChaosRun:
             self.observer.transaction_topics = [*self._transactions.topics.partition_counts]
         await self._storage.create_topics(replicas, config)
         self.observer.storage_topics = [*self._storage.topics]
-        if self._counters is not None:
-            await self._counters.create_topic(replicas, config)
-            self.observer.storage_topics.append(self._counters.topic)
-        if self._jobs is not None:
-            await self._jobs.create_topic(replicas, config)
-            self.observer.storage_topics.append(self._jobs.topic)
+        for clients in (self._counters, self._timers, self._jobs):
+            if clients is not None:
+                await clients.create_topic(replicas, config)
+                self.observer.storage_topics.append(clients.topic)
         replicas, config = min(workload.replicas, replicas), config | workload.topic_config
         await self._target.admin.create_topic(self._topic, workload.partitions, replicas, config)
         self.observer.expects_topic = True
@@ -290,8 +296,7 @@ class ChaosRun:
             topics += self._transactions.topics.partition_counts
         if self._shares is not None:
             groups.append(self._shares.group)
-        if self._counters is not None:
-            topics.append(self._counters.topic)
+        topics += (clients.topic for clients in (self._counters, self._timers) if clients is not None)
         for delete, names in ((admin.delete_group, groups), (admin.delete_topic, topics)):
             for name in names:
                 try:

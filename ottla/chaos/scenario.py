@@ -313,6 +313,15 @@ class ShareWorkload(_Section, frozen=True):
     """The weight of each action."""
 
 
+class TimerWorkload(_Section, frozen=True):
+    """Clients that schedule, replace and cancel records, and keep a cron schedule each."""
+
+    clients: Annotated[int, Meta(ge=1, le=100)] = 2
+    """Each has names of its own."""
+    rate: Annotated[float, Meta(ge=0.05, le=1000)] = 2
+    """The most calls per second of each client, on average."""
+
+
 class CounterWorkload(_Section, frozen=True):
     """Clients that increment the same counters with Read and PublishConditional."""
 
@@ -481,6 +490,7 @@ class ChaosScenario(_Section, frozen=True):
     transactions: TransactionWorkload | None = None
     shares: ShareWorkload | None = None
     counters: CounterWorkload | None = None
+    timers: TimerWorkload | None = None
     jobs: JobWorkload | None = None
     storage: StorageWorkload | None = None
     simulator: SimulatorOptions | None = None
@@ -544,6 +554,8 @@ class ChaosScenario(_Section, frozen=True):
         )
         if self.transactions is not None:
             records += self.seconds * self.transactions.rate * len(self.transactions.processors) * TRANSACTION_RECORDS
+        if self.timers is not None:
+            records += self.seconds * self.timers.rate * self.timers.clients
         if self.counters is not None:
             records += self.seconds * self.counters.rate * self.counters.clients
         if self.jobs is not None:

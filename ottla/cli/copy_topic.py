@@ -22,6 +22,9 @@ def copy(
     by_key: Annotated[
         bool, typer.Option("--by-key", help="Put each record into the partition of its key, wherever it was.")
     ] = False,
+    leave_scheduled: Annotated[
+        bool, typer.Option("--leave-scheduled", help="Copy although records are scheduled. They appear in the source.")
+    ] = False,
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
@@ -37,7 +40,8 @@ def copy(
 
     async def work() -> CopyResult:
         with waits.progress_bar(f"copying {source}", 1) as advance:
-            return await TopicCopy(bootstrap, source, target, advance, say_why_it_waits).run(partitions, by_key=by_key)
+            topic_copy = TopicCopy(bootstrap, source, target, advance, say_why_it_waits)
+            return await topic_copy.run(partitions, by_key=by_key, leave_scheduled=leave_scheduled)
 
     result = runner.run(work())
     settings = "" if result.is_created else ", which keeps its own settings"

@@ -12,9 +12,11 @@ from typing import Any, NamedTuple
 import typer
 
 from ottla.cli.terminal import echo
+from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError, NoPartitionError, UnreadableRecordsError
 from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets, log_ends, offsets_of
+from ottla.client.maintenance.scheduled_counts import list_command, scheduled_counts
 from ottla.client.offsets import IsolationLevel, OffsetSpec
 from ottla.client.open_transactions import OpenTransactions
 from ottla.client.records import ConsumerRecord, TopicPartition
@@ -109,6 +111,8 @@ class Reading(NamedTuple):
         with cancelled_by_sigterm() if self.group else nullcontext():
             async with consumer:
                 await self._begin(consumer)
+                if self.exits_at_end:
+                    await _say_what_is_scheduled(bootstrap, self.topic)
                 ends = await EndOffsets.of(consumer, _say) if self.exits_at_end else None
                 left, now_s = self.max_messages or math.inf, asyncio.get_running_loop().time
                 check_s = now_s() + PARTITIONS_CHECK_S
@@ -147,6 +151,14 @@ class Reading(NamedTuple):
 
 def _say(message: str) -> None:
     echo(f"ottla: {message}", err=True)
+
+
+async def _say_what_is_scheduled(bootstrap: str, topic: str) -> None:
+    async with Admin(bootstrap) as admin:
+        count = (await scheduled_counts(admin, [topic])).records(topic)
+    if count != 0:
+        records = "any scheduled records" if count is None else counted(count, "scheduled record")
+        _say(f"the output lacks {records}: `{list_command(topic)}` shows what waits")
 
 
 async def _assign_present_partitions(consumer: Consumer, topic: str) -> None:

@@ -11,6 +11,7 @@ from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, partition_storage, table, topic_sizes
 from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError
+from ottla.client.maintenance.scheduled_counts import scheduled_counts
 from ottla.common.disk_space import retention_command
 from ottla.common.wording import counted, human_size, listed
 from ottla.errors import ErrorCode
@@ -176,10 +177,21 @@ def describe(
         shown = [(described, partitions) for described, partitions in shown if partitions]
     uploaded = [described for described, _ in shown if described.uses_object_store]
     storage = runner.ask_admin(bootstrap, lambda admin: partition_storage(admin, uploaded)) if uploaded else {}
+    # The filters are for outages, in which a count would only keep the user waiting.
+    names = [] if filtered else [described.name for described, _ in shown if not described.internal]
+    counts = runner.ask_admin(bootstrap, lambda admin: scheduled_counts(admin, names))
     if json:
-        reports.print_json([_as_json(described, partitions, storage) for described, partitions in shown])
+        reports.print_json(
+            [
+                _as_json(described, partitions, storage)
+                | ({} if filtered else {"scheduled": counts.records(described.name)})
+                for described, partitions in shown
+            ]
+        )
     else:
         _print_topics(shown, storage)
+        for line in counts.sentences():
+            echo(line)
     if filtered and shown:
         raise typer.Exit(1)
 
@@ -303,7 +315,12 @@ def delete(
     """Permanently delete topics and all their records. In a terminal, it asks first."""
     if exits.may_ask(yes=yes):
         whose = "its" if len(topic) == 1 else "their"
-        exits.confirm(f"Permanently delete {listed(topic)} with all {whose} records?", "nothing was deleted")
+        counts = runner.ask_admin(bootstrap, lambda admin: scheduled_counts(admin, topic)).by_topic
+        waiting = None if counts is None else sum(count.records for count in counts.values())
+        scheduled = {None: " and any scheduled ones", 0: ""}.get(
+            waiting, f" and {counted(waiting or 0, 'scheduled one')}"
+        )
+        exits.confirm(f"Permanently delete {listed(topic)} with all {whose} records{scheduled}?", "nothing was deleted")
 
     async def work(admin: Admin) -> list[dict[str, Any]]:
         outcome = []

@@ -1,9 +1,10 @@
 """The administration client: topics, settings, offsets, groups, transactions, ACLs, users, cluster and quorum."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from datetime import datetime
 from typing import Self
 
-from ottla.client.administration import access, backups, groups, topics, transactions
+from ottla.client.administration import access, backups, groups, scheduled, topics, transactions
 from ottla.client.administration.calls import QUORUM_TIMEOUT_S, REPAIR_TIMEOUT_S, STORE_TIMEOUT_S, AdminCalls
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, raise_error
@@ -13,8 +14,10 @@ from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS
+from ottla.common.durations import Duration
+from ottla.records.record import Header
 from ottla.v1 import admin_pb2 as pb
-from ottla.v1 import groups_pb2
+from ottla.v1 import groups_pb2, messaging_pb2
 
 
 class Admin:
@@ -263,6 +266,80 @@ class Admin:
             queries: For each (topic, partition), an `OffsetSpec` or a timestamp in milliseconds.
         """
         return await topics.offsets(self._calls, queries)
+
+    # Scheduled records.
+
+    async def schedule(
+        self,
+        topic: str,
+        name: str,
+        value: bytes | None,
+        *,
+        key: bytes | None = None,
+        headers: Sequence[Header] = (),
+        deliver_at: datetime | None = None,
+        delay: Duration | None = None,
+        cron: str = "",
+        time_zone: str = "",
+        ttl: Duration | None = None,
+    ) -> messaging_pb2.ScheduleResponse:
+        """Publish a record later, or again and again, under a name. It replaces what waits under that name.
+
+        Args:
+            topic: The name of the topic.
+            name: Its name within the topic.
+            value: The value as bytes; None is a tombstone.
+            key: The key, which selects the partition.
+            headers: Pairs of a name and a value, which is bytes or None.
+            deliver_at: When it is due, with a time zone.
+            delay: The same as a duration: seconds, a timedelta, or text such as "5m".
+            cron: When it is due again and again, as in "0 6 * * MON-FRI". The same schedule again changes nothing.
+            time_zone: For `cron`, as in "Europe/Berlin"; by default UTC.
+            ttl: Workers skip the record this long after it was due.
+        """
+        record = scheduled.new_record(value, key, headers)
+        request = messaging_pb2.ScheduleRequest(topic=topic, name=name, record=record, cron=cron, time_zone=time_zone)
+        return await scheduled.schedule(self._view, request, deliver_at, delay, ttl)
+
+    async def cancel_scheduled(
+        self, topic: str, name: str = "", *, id_: str = "", all_: bool = False
+    ) -> messaging_pb2.CancelScheduledResponse:
+        """Cancel records that wait for their time. Those that the response calls cancelled never appear.
+
+        Args:
+            topic: The name of the topic.
+            name: The name of a record.
+            id_: Instead, an id from `list_scheduled` or `schedule`.
+            all_: Instead, everything that waits for the topic.
+        """
+        request = messaging_pb2.CancelScheduledRequest(topic=topic, name=name, id=id_, all=all_)
+        return await scheduled.cancel(self._view, request)
+
+    async def list_scheduled(
+        self, topic: str, *, key: bytes | None = None, name: str = "", page_size: int = 100, page_token: str = ""
+    ) -> messaging_pb2.ListScheduledResponse:
+        """Return a page of the records that wait for a topic, the earliest first. Only the last page has no token.
+
+        Args:
+            topic: The name of the topic.
+            key: Only records with this key.
+            name: Only records with this name.
+            page_size: The most records to return, up to 500.
+            page_token: The `next_page_token` of the previous page.
+        """
+        request = messaging_pb2.ListScheduledRequest(
+            topic=topic, key=key, name=name, page_size=page_size, page_token=page_token
+        )
+        return await scheduled.ask(self._view, lambda stub: stub.ListScheduled, request)
+
+    async def count_scheduled(self, topics: Sequence[str] = ()) -> list[messaging_pb2.ScheduledCount]:
+        """Count the records that wait for topics. Those without any are left out.
+
+        Args:
+            topics: The topics; by default all.
+        """
+        request = messaging_pb2.CountScheduledRequest(topics=topics)
+        return list((await scheduled.ask(self._view, lambda stub: stub.CountScheduled, request)).topics)
 
     # Transactions.
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import suppress_codes
+from ottla.client.maintenance.scheduled_counts import list_command, scheduled_counts
 from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
 from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
@@ -110,6 +111,9 @@ class _CheckAttempt:
             limits = sorted({reason for response in responses for reason in response.reached_share_limits})
             warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
             warnings += sorted({warning for response in responses for warning in response.share_warnings})
+            self.waits_for = "the number of scheduled records"
+            # With other problems, their coordinators may be unavailable.
+            problems = problems or await _held_records(admin, topics, warnings)
             if problems:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
             self.waits_for = "the offsets of the groups"
@@ -121,6 +125,19 @@ class _CheckAttempt:
         self.waits_for = f"a record that was written to {TOPIC}"
         round_trip_s = await _round_trip(self._bootstrap)
         return Finding([], len(cluster.brokers), partitions, round_trip_s, warnings)
+
+
+async def _held_records(admin: Admin, topics: Sequence[pb.Topic], warnings: list[str]) -> list[str]:
+    """Name the topics whose scheduled records are refused. A release that cannot count them gets a warning."""
+    counts = (await scheduled_counts(admin, [topic.name for topic in topics if not topic.internal])).by_topic
+    if counts is None:
+        warnings.append("scheduled records were not checked, because their coordinators have not answered")
+    held = [count for count in (counts or {}).values() if count.held]
+    return [
+        f"{counted(count.held, 'scheduled record is', 'scheduled records are')} held back from {count.topic} "
+        f"({count.held_because}): `{list_command(count.topic)}` shows which"
+        for count in held[:COMMANDS_MAX]
+    ]
 
 
 def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:

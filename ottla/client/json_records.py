@@ -10,6 +10,7 @@ import msgspec
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord
 from ottla.records.record import Header
+from ottla.v1.messaging_pb2 import ScheduledRecord
 
 _OTHER_EXPORTS = {
     "tstype": (
@@ -50,6 +51,23 @@ def as_fields(record: ConsumerRecord) -> dict[str, Any]:
         "key": plain(record.key),
         "value": plain(record.value),
         "headers": [[key, plain(value)] for key, value in record.headers],
+    }
+
+
+def scheduled_fields(scheduled: ScheduledRecord) -> dict[str, Any]:
+    """Return the fields of a record that waits for its time."""
+    record = scheduled.record
+    return {
+        "id": scheduled.id,
+        "name": scheduled.name,
+        "deliver_at_ms": scheduled.deliver_at.ToMilliseconds(),
+        "cron": scheduled.cron,
+        "time_zone": scheduled.time_zone,
+        "held_because": scheduled.held_because,
+        "too_large": not scheduled.HasField("record"),
+        "key": plain(record.key if record.HasField("key") else None),
+        "value": plain(record.value if record.HasField("value") else None),
+        "headers": [[each.key, plain(each.value if each.HasField("value") else None)] for each in record.headers],
     }
 
 

@@ -21,6 +21,7 @@ from ottla.client.claim_checks.claim_check import has_claim_check
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, ClientError, UnreadableRecordsError, suppress_codes
 from ottla.client.fetching.single_fetch import fetch_batches
+from ottla.client.maintenance.scheduled_counts import list_command
 from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.producer import CompressionName, Producer
 from ottla.client.records import TopicPartition
@@ -98,7 +99,7 @@ class TopicCopy:
         self._view = ClusterView(bootstrap)
         self._admin = Admin(bootstrap)
 
-    async def run(self, partitions: int | None, *, by_key: bool = False) -> CopyResult:
+    async def run(self, partitions: int | None, *, by_key: bool = False, leave_scheduled: bool = False) -> CopyResult:
         """Copy. partitions: None for those of the source, or of an existing target. Raises ClientError."""
         if self._source == self._target:
             raise ClientError(f"{self._source} cannot be copied to itself: choose another name for the target")
@@ -111,17 +112,38 @@ class TopicCopy:
         )
         try:
             async with self._admin:
+                await self._refuse_scheduled(is_allowed=leave_scheduled)
                 source = await self._snapshot(self._source)
                 is_created = await self._prepare_target(source.topic, partitions)
                 try:
-                    return await self._fill(source, is_created=is_created, by_key=by_key)
+                    result = await self._fill(source, is_created=is_created, by_key=by_key)
+                    await self._refuse_scheduled(is_allowed=leave_scheduled)
                 except OttlaError as error:
                     raise ClientError(f"{error}. {advice}") from error
                 except asyncio.CancelledError:
                     log.warning("%s", advice)
                     raise
+                return result
         finally:
             await self._view.close()
+
+    async def _refuse_scheduled(self, *, is_allowed: bool) -> None:
+        """Raise ClientError if records wait for the source: they would reach neither the copy nor its readers."""
+        if is_allowed:
+            return
+        try:
+            counts = await self._through_outages(lambda: self._admin.count_scheduled([self._source]))
+        except BrokerError as error:
+            raise ClientError(
+                f"the records that are scheduled for {self._source} cannot be counted ({error}): --leave-scheduled "
+                "copies without them"
+            ) from error
+        for count in counts:
+            raise ClientError(
+                f"{counted(count.records, 'scheduled record waits', 'scheduled records wait')} for {self._source}, and "
+                f"would not reach the copy: `{list_command(self._source)}` shows which. Wait for them, cancel them, or "
+                "copy with --leave-scheduled"
+            )
 
     async def _snapshot(self, name: str) -> _Snapshot:
         """Raises ClientError if the topic has an open transaction."""

@@ -1856,53 +1856,6 @@ class Retention(_message.Message):
 Global___Retention: _TypeAlias = Retention  # noqa: Y015
 
 @_typing.final
-class DelayedRecords(_message.Message):
-    """The delayed records that a node keeps for one partition until they are due."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    TOPIC_FIELD_NUMBER: _builtins.int
-    PARTITION_FIELD_NUMBER: _builtins.int
-    RECORDS_FIELD_NUMBER: _builtins.int
-    topic: _builtins.str
-    partition: _builtins.int
-    records: _builtins.int
-    def __init__(
-        self,
-        *,
-        topic: _builtins.str = ...,
-        partition: _builtins.int = ...,
-        records: _builtins.int = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "records", b"records", "topic", b"topic"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___DelayedRecords: _TypeAlias = DelayedRecords  # noqa: Y015
-
-@_typing.final
-class DelayedRecordsList(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    PARTITIONS_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___DelayedRecords]: ...
-    def __init__(
-        self,
-        *,
-        partitions: _abc.Iterable[Global___DelayedRecords] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___DelayedRecordsList: _TypeAlias = DelayedRecordsList  # noqa: Y015
-
-@_typing.final
 class ReplicaLog(_message.Message):
     """A partition's log on one node."""
 
@@ -2112,7 +2065,6 @@ class DescribeLogDirsResponse(_message.Message):
     UNREADABLE_LOGS_FIELD_NUMBER: _builtins.int
     REACHED_SHARE_LIMITS_FIELD_NUMBER: _builtins.int
     SHARE_WARNINGS_FIELD_NUMBER: _builtins.int
-    DELAYED_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     log_dir: _builtins.str
     total_bytes: _builtins.int
@@ -2140,10 +2092,6 @@ class DescribeLogDirsResponse(_message.Message):
         most ten. Several nodes may have the same one.
         """
 
-    @_builtins.property
-    def delayed(self) -> Global___DelayedRecordsList:
-        """Only if the request names topics. It is absent while the node is still loading its delayed records."""
-
     def __init__(
         self,
         *,
@@ -2157,11 +2105,10 @@ class DescribeLogDirsResponse(_message.Message):
         unreadable_logs: _abc.Iterable[_builtins.str] | None = ...,
         reached_share_limits: _abc.Iterable[_builtins.str] | None = ...,
         share_warnings: _abc.Iterable[_builtins.str] | None = ...,
-        delayed: Global___DelayedRecordsList | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["delayed", b"delayed"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged_ranges", b"damaged_ranges", "delayed", b"delayed", "log_dir", b"log_dir", "node_id", b"node_id", "reached_share_limits", b"reached_share_limits", "replicas", b"replicas", "share_warnings", b"share_warnings", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "unreadable_logs", b"unreadable_logs", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged_ranges", b"damaged_ranges", "log_dir", b"log_dir", "node_id", b"node_id", "reached_share_limits", b"reached_share_limits", "replicas", b"replicas", "share_warnings", b"share_warnings", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "unreadable_logs", b"unreadable_logs", "usable_bytes", b"usable_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

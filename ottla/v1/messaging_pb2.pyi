@@ -65,6 +65,40 @@ DELIVERY_ORDER_BY_KEY: DeliveryOrder.ValueType  # 2
 """The next record of a key is delivered when the previous one is acknowledged. A nack delays only its key."""
 Global___DeliveryOrder: _TypeAlias = DeliveryOrder  # noqa: Y015
 
+class _ScheduledOutcome:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _ScheduledOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ScheduledOutcome.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    SCHEDULED_OUTCOME_UNSPECIFIED: _ScheduledOutcome.ValueType  # 0
+    SCHEDULED_OUTCOME_NOTHING_WAITS: _ScheduledOutcome.ValueType  # 1
+    """There was none: it never existed, has already appeared, or was cancelled by another request."""
+    SCHEDULED_OUTCOME_CANCELLED: _ScheduledOutcome.ValueType  # 2
+    """It never appears."""
+    SCHEDULED_OUTCOME_TOO_LATE: _ScheduledOutcome.ValueType  # 3
+    """It is being sent, and still appears; a cron schedule ends with this run. After a failover of its coordinator, this
+    also applies to a record that is due within a minute, because the former one's clock may have been ahead.
+    """
+    SCHEDULED_OUTCOME_UNCHANGED: _ScheduledOutcome.ValueType  # 4
+    """It is the same cron schedule, and goes on."""
+
+class ScheduledOutcome(_ScheduledOutcome, metaclass=_ScheduledOutcomeEnumTypeWrapper):
+    """What has become of a record that waited."""
+
+SCHEDULED_OUTCOME_UNSPECIFIED: ScheduledOutcome.ValueType  # 0
+SCHEDULED_OUTCOME_NOTHING_WAITS: ScheduledOutcome.ValueType  # 1
+"""There was none: it never existed, has already appeared, or was cancelled by another request."""
+SCHEDULED_OUTCOME_CANCELLED: ScheduledOutcome.ValueType  # 2
+"""It never appears."""
+SCHEDULED_OUTCOME_TOO_LATE: ScheduledOutcome.ValueType  # 3
+"""It is being sent, and still appears; a cron schedule ends with this run. After a failover of its coordinator, this
+also applies to a record that is due within a minute, because the former one's clock may have been ahead.
+"""
+SCHEDULED_OUTCOME_UNCHANGED: ScheduledOutcome.ValueType  # 4
+"""It is the same cron schedule, and goes on."""
+Global___ScheduledOutcome: _TypeAlias = ScheduledOutcome  # noqa: Y015
+
 @_typing.final
 class PublishRequest(_message.Message):
     """A request is atomic only within each partition. A repeat is stored again if partitions were added in between.
@@ -1127,3 +1161,379 @@ class AcknowledgeResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AcknowledgeResponse: _TypeAlias = AcknowledgeResponse  # noqa: Y015
+
+@_typing.final
+class ScheduleRequest(_message.Message):
+    """A named record has no order with other records. The caller's right to write the topic is checked again whenever the
+    record is due. Without deliver_at, delay_ms and cron, it is due at once.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    RECORD_FIELD_NUMBER: _builtins.int
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    DELIVER_AT_FIELD_NUMBER: _builtins.int
+    DELAY_MS_FIELD_NUMBER: _builtins.int
+    CRON_FIELD_NUMBER: _builtins.int
+    TIME_ZONE_FIELD_NUMBER: _builtins.int
+    TTL_MS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    name: _builtins.str
+    """At most 255 characters. All callers share the names of a topic."""
+    request_id: _builtins.str
+    """A new UUID for each request. A request that is repeated within five minutes changes nothing, and gets its original
+    response. Without an id, your own retry replaces the record once more.
+    """
+    delay_ms: _builtins.int
+    cron: _builtins.str
+    """Minute, hour, day of month, month and day of week, as in "0 6 * * MON-FRI"; a sixth field in front has the seconds.
+    Each run appears once, whether or not the last one was handled. After an outage, one run makes up for all that were
+    missed. The same principal's same schedule changes nothing, and a changed one drops no run that is due.
+    """
+    time_zone: _builtins.str
+    """For cron, as in "Europe/Berlin". Default: UTC."""
+    ttl_ms: _builtins.int
+    """As in PublishRequest. With cron, it counts from each run's due time."""
+    @_builtins.property
+    def record(self) -> _log_pb2.Record:
+        """offset is ignored. With cron, it cannot have a timestamp: each run has its due time."""
+
+    @_builtins.property
+    def deliver_at(self) -> _timestamp_pb2.Timestamp:
+        """At most 366 days ahead. Set only one of deliver_at, delay_ms and cron."""
+
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        name: _builtins.str = ...,
+        record: _log_pb2.Record | None = ...,
+        request_id: _builtins.str = ...,
+        deliver_at: _timestamp_pb2.Timestamp | None = ...,
+        delay_ms: _builtins.int = ...,
+        cron: _builtins.str = ...,
+        time_zone: _builtins.str = ...,
+        ttl_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["deliver_at", b"deliver_at", "record", b"record"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cron", b"cron", "delay_ms", b"delay_ms", "deliver_at", b"deliver_at", "name", b"name", "record", b"record", "request_id", b"request_id", "time_zone", b"time_zone", "topic", b"topic", "ttl_ms", b"ttl_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleRequest: _TypeAlias = ScheduleRequest  # noqa: Y015
+
+@_typing.final
+class ScheduleResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    DELIVER_AT_FIELD_NUMBER: _builtins.int
+    PREVIOUS_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """Identifies this version of the name. All runs of a cron schedule have the same one."""
+    previous: Global___ScheduledOutcome.ValueType
+    """The version that had the name before."""
+    @_builtins.property
+    def deliver_at(self) -> _timestamp_pb2.Timestamp:
+        """When it is due; with cron, its next run."""
+
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        deliver_at: _timestamp_pb2.Timestamp | None = ...,
+        previous: Global___ScheduledOutcome.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["deliver_at", b"deliver_at"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deliver_at", b"deliver_at", "id", b"id", "previous", b"previous"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduleResponse: _TypeAlias = ScheduleResponse  # noqa: Y015
+
+@_typing.final
+class CancelScheduledRequest(_message.Message):
+    """Set exactly one of name, id and all."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    ALL_FIELD_NUMBER: _builtins.int
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    name: _builtins.str
+    id: _builtins.str
+    """From ListScheduled or Schedule. A later version of the same name stays."""
+    all: _builtins.bool
+    """All records that wait for the topic. It needs DELETE on the topic. After an error, some may be cancelled: repeat
+    the request.
+    """
+    request_id: _builtins.str
+    """A new UUID for each request. A request that is repeated within five minutes cancels nothing that was scheduled
+    after its response, and gets the same response.
+    """
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        name: _builtins.str = ...,
+        id: _builtins.str = ...,
+        all: _builtins.bool = ...,
+        request_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "id", b"id", "name", b"name", "request_id", b"request_id", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CancelScheduledRequest: _TypeAlias = CancelScheduledRequest  # noqa: Y015
+
+@_typing.final
+class CancelScheduledResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    CANCELLED_FIELD_NUMBER: _builtins.int
+    TOO_LATE_FIELD_NUMBER: _builtins.int
+    outcome: Global___ScheduledOutcome.ValueType
+    """For a name, that of its latest version. With all, it is TOO_LATE if any record still appears."""
+    cancelled: _builtins.int
+    """How many records never appear, and how many still do."""
+    too_late: _builtins.int
+    def __init__(
+        self,
+        *,
+        outcome: Global___ScheduledOutcome.ValueType = ...,
+        cancelled: _builtins.int = ...,
+        too_late: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cancelled", b"cancelled", "outcome", b"outcome", "too_late", b"too_late"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CancelScheduledResponse: _TypeAlias = CancelScheduledResponse  # noqa: Y015
+
+@_typing.final
+class ListScheduledRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    KEY_TEXT_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    PAGE_SIZE_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    TEXT_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    key: _builtins.bytes
+    """Only records with exactly this key."""
+    key_text: _builtins.str
+    """An alternative to key, for text."""
+    name: _builtins.str
+    """Only the records with this name."""
+    page_size: _builtins.int
+    """0: 100; at most 500. A page may have fewer records, even none, although more follow."""
+    page_token: _builtins.str
+    """The next_page_token of the previous page."""
+    text: _builtins.bool
+    """Use key_text and value_text instead of bytes. Headers get value_text besides value."""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        key: _builtins.bytes | None = ...,
+        key_text: _builtins.str = ...,
+        name: _builtins.str = ...,
+        page_size: _builtins.int = ...,
+        page_token: _builtins.str = ...,
+        text: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key", "key_text", b"key_text", "name", b"name", "page_size", b"page_size", "page_token", b"page_token", "text", b"text", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
+    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+
+Global___ListScheduledRequest: _TypeAlias = ListScheduledRequest  # noqa: Y015
+
+@_typing.final
+class ListScheduledResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECORDS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """Empty on the last page."""
+    @_builtins.property
+    def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduledRecord]: ...
+    def __init__(
+        self,
+        *,
+        records: _abc.Iterable[Global___ScheduledRecord] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_page_token", b"next_page_token", "records", b"records"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListScheduledResponse: _TypeAlias = ListScheduledResponse  # noqa: Y015
+
+@_typing.final
+class ScheduledRecord(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    DELIVER_AT_FIELD_NUMBER: _builtins.int
+    RECORD_FIELD_NUMBER: _builtins.int
+    CRON_FIELD_NUMBER: _builtins.int
+    TIME_ZONE_FIELD_NUMBER: _builtins.int
+    HELD_BECAUSE_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """For CancelScheduled."""
+    name: _builtins.str
+    """Empty for a record that was published with a delay."""
+    cron: _builtins.str
+    """Empty unless further runs follow."""
+    time_zone: _builtins.str
+    held_because: _builtins.str
+    """Why it has not appeared although it is due: its topic or its owner's rights refuse it, or an earlier record of its
+    key is refused. It is tried again until it is cancelled.
+    """
+    @_builtins.property
+    def deliver_at(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def record(self) -> _log_pb2.Record:
+        """Absent if it has more than 1 MiB."""
+
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        name: _builtins.str = ...,
+        deliver_at: _timestamp_pb2.Timestamp | None = ...,
+        record: _log_pb2.Record | None = ...,
+        cron: _builtins.str = ...,
+        time_zone: _builtins.str = ...,
+        held_because: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["deliver_at", b"deliver_at", "record", b"record"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cron", b"cron", "deliver_at", b"deliver_at", "held_because", b"held_because", "id", b"id", "name", b"name", "record", b"record", "time_zone", b"time_zone"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduledRecord: _TypeAlias = ScheduledRecord  # noqa: Y015
+
+@_typing.final
+class CountScheduledRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPICS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Empty: all that the caller may see."""
+
+    def __init__(
+        self,
+        *,
+        topics: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CountScheduledRequest: _TypeAlias = CountScheduledRequest  # noqa: Y015
+
+@_typing.final
+class CountScheduledResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPICS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScheduledCount]:
+        """Topics for which nothing waits, or that do not exist, are left out."""
+
+    def __init__(
+        self,
+        *,
+        topics: _abc.Iterable[Global___ScheduledCount] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CountScheduledResponse: _TypeAlias = CountScheduledResponse  # noqa: Y015
+
+@_typing.final
+class ScheduledCount(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class PartitionsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    HELD_FIELD_NUMBER: _builtins.int
+    HELD_BECAUSE_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    records: _builtins.int
+    """A cron schedule counts once."""
+    held: _builtins.int
+    """How many of them are due and held back, and the reason of one."""
+    held_because: _builtins.str
+    @_builtins.property
+    def partitions(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """The same by partition, as chosen when they were accepted."""
+
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        records: _builtins.int = ...,
+        partitions: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+        held: _builtins.int = ...,
+        held_because: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held", b"held", "held_because", b"held_because", "partitions", b"partitions", "records", b"records", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScheduledCount: _TypeAlias = ScheduledCount  # noqa: Y015

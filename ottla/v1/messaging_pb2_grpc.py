@@ -76,6 +76,26 @@ class MessagingServiceStub:
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.AcknowledgeRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_messaging__pb2.AcknowledgeResponse.FromString,
                 _registered_method=True)
+        self.Schedule = channel.unary_unary(
+                '/ottla.v1.MessagingService/Schedule',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.ScheduleRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.ScheduleResponse.FromString,
+                _registered_method=True)
+        self.CancelScheduled = channel.unary_unary(
+                '/ottla.v1.MessagingService/CancelScheduled',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.CancelScheduledRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.CancelScheduledResponse.FromString,
+                _registered_method=True)
+        self.ListScheduled = channel.unary_unary(
+                '/ottla.v1.MessagingService/ListScheduled',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.ListScheduledRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.ListScheduledResponse.FromString,
+                _registered_method=True)
+        self.CountScheduled = channel.unary_unary(
+                '/ottla.v1.MessagingService/CountScheduled',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.CountScheduledRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.CountScheduledResponse.FromString,
+                _registered_method=True)
 
 
 class MessagingServiceServicer:
@@ -154,6 +174,36 @@ class MessagingServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Schedule(self, request, context):
+        """Publishes one record later, or again and again, under a name. It replaces what waits under that name, in one step.
+        It needs metadata level 9.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelScheduled(self, request, context):
+        """Removes records that wait for their time: those of Schedule, and those that were published with a delay. It needs
+        metadata level 9.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListScheduled(self, request, context):
+        """Returns the records that wait for a topic, the earliest first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CountScheduled(self, request, context):
+        """Counts the records that wait for topics.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MessagingServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -196,6 +246,26 @@ def add_MessagingServiceServicer_to_server(servicer, server):
                     servicer.Acknowledge,
                     request_deserializer=ottla_dot_v1_dot_messaging__pb2.AcknowledgeRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_messaging__pb2.AcknowledgeResponse.SerializeToString,
+            ),
+            'Schedule': grpc.unary_unary_rpc_method_handler(
+                    servicer.Schedule,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.ScheduleRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.ScheduleResponse.SerializeToString,
+            ),
+            'CancelScheduled': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelScheduled,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.CancelScheduledRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.CancelScheduledResponse.SerializeToString,
+            ),
+            'ListScheduled': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListScheduled,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.ListScheduledRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.ListScheduledResponse.SerializeToString,
+            ),
+            'CountScheduled': grpc.unary_unary_rpc_method_handler(
+                    servicer.CountScheduled,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.CountScheduledRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.CountScheduledResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -416,6 +486,114 @@ class MessagingService:
             '/ottla.v1.MessagingService/Acknowledge',
             ottla_dot_v1_dot_messaging__pb2.AcknowledgeRequest.SerializeToString,
             ottla_dot_v1_dot_messaging__pb2.AcknowledgeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Schedule(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/Schedule',
+            ottla_dot_v1_dot_messaging__pb2.ScheduleRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.ScheduleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelScheduled(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/CancelScheduled',
+            ottla_dot_v1_dot_messaging__pb2.CancelScheduledRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.CancelScheduledResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListScheduled(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/ListScheduled',
+            ottla_dot_v1_dot_messaging__pb2.ListScheduledRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.ListScheduledResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CountScheduled(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/CountScheduled',
+            ottla_dot_v1_dot_messaging__pb2.CountScheduledRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.CountScheduledResponse.FromString,
             options,
             channel_credentials,
             insecure,

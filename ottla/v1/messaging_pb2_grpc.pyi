@@ -73,6 +73,18 @@ class MessagingServiceStub:
     """
     Acknowledge: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]
     """Acknowledges, rejects or extends pulled records."""
+    Schedule: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.ScheduleRequest, _messaging_pb2.ScheduleResponse]
+    """Publishes one record later, or again and again, under a name. It replaces what waits under that name, in one step.
+    It needs metadata level 9.
+    """
+    CancelScheduled: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.CancelScheduledRequest, _messaging_pb2.CancelScheduledResponse]
+    """Removes records that wait for their time: those of Schedule, and those that were published with a delay. It needs
+    metadata level 9.
+    """
+    ListScheduled: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.ListScheduledRequest, _messaging_pb2.ListScheduledResponse]
+    """Returns the records that wait for a topic, the earliest first."""
+    CountScheduled: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.CountScheduledRequest, _messaging_pb2.CountScheduledResponse]
+    """Counts the records that wait for topics."""
 
 @_typing.type_check_only
 class MessagingServiceAsyncStub(MessagingServiceStub):
@@ -119,6 +131,18 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """
     Acknowledge: _aio.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]  # type: ignore[assignment]
     """Acknowledges, rejects or extends pulled records."""
+    Schedule: _aio.UnaryUnaryMultiCallable[_messaging_pb2.ScheduleRequest, _messaging_pb2.ScheduleResponse]  # type: ignore[assignment]
+    """Publishes one record later, or again and again, under a name. It replaces what waits under that name, in one step.
+    It needs metadata level 9.
+    """
+    CancelScheduled: _aio.UnaryUnaryMultiCallable[_messaging_pb2.CancelScheduledRequest, _messaging_pb2.CancelScheduledResponse]  # type: ignore[assignment]
+    """Removes records that wait for their time: those of Schedule, and those that were published with a delay. It needs
+    metadata level 9.
+    """
+    ListScheduled: _aio.UnaryUnaryMultiCallable[_messaging_pb2.ListScheduledRequest, _messaging_pb2.ListScheduledResponse]  # type: ignore[assignment]
+    """Returns the records that wait for a topic, the earliest first."""
+    CountScheduled: _aio.UnaryUnaryMultiCallable[_messaging_pb2.CountScheduledRequest, _messaging_pb2.CountScheduledResponse]  # type: ignore[assignment]
+    """Counts the records that wait for topics."""
 
 class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
     """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
@@ -210,5 +234,41 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.AcknowledgeResponse, _abc.Awaitable[_messaging_pb2.AcknowledgeResponse]]:
         """Acknowledges, rejects or extends pulled records."""
+
+    @_abc_1.abstractmethod
+    def Schedule(
+        self,
+        request: _messaging_pb2.ScheduleRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.ScheduleResponse, _abc.Awaitable[_messaging_pb2.ScheduleResponse]]:
+        """Publishes one record later, or again and again, under a name. It replaces what waits under that name, in one step.
+        It needs metadata level 9.
+        """
+
+    @_abc_1.abstractmethod
+    def CancelScheduled(
+        self,
+        request: _messaging_pb2.CancelScheduledRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.CancelScheduledResponse, _abc.Awaitable[_messaging_pb2.CancelScheduledResponse]]:
+        """Removes records that wait for their time: those of Schedule, and those that were published with a delay. It needs
+        metadata level 9.
+        """
+
+    @_abc_1.abstractmethod
+    def ListScheduled(
+        self,
+        request: _messaging_pb2.ListScheduledRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.ListScheduledResponse, _abc.Awaitable[_messaging_pb2.ListScheduledResponse]]:
+        """Returns the records that wait for a topic, the earliest first."""
+
+    @_abc_1.abstractmethod
+    def CountScheduled(
+        self,
+        request: _messaging_pb2.CountScheduledRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.CountScheduledResponse, _abc.Awaitable[_messaging_pb2.CountScheduledResponse]]:
+        """Counts the records that wait for topics."""
 
 def add_MessagingServiceServicer_to_server(servicer: MessagingServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -37,6 +37,7 @@ tests:
       - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="long-job"}', values: "700+60x30"}
       - {series: 'ottla_consumergroup_dead_letters{consumergroup="g"}', values: "1x10 0x20"}
       - {series: 'ottla_share_given_up_age_seconds{instance="a",consumergroup="g"}', values: "86100+60x4"}
+      - {series: 'ottla_scheduled_records_held{instance="a",topic="t"}', values: "0x10 1x2 0x18"}
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "300x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "0x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x30"}
@@ -77,6 +78,7 @@ tests:
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "0+60x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "1x30"}
       - {series: 'ottla_transactions_refused_total{instance="a"}', values: "0+1x30"}
+      - {series: 'ottla_scheduled_records_held{instance="a",topic="t"}', values: "1x30"}
       - {series: 'ottla_share_given_up_age_seconds{instance="a",consumergroup="g"}', values: "80000+60x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x20 4x10"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.5"}', values: "0x30"}
@@ -119,6 +121,7 @@ tests:
           - {labels: '{alertname="OttlaRetriesWait"}', value: 1}
           - {labels: '{alertname="OttlaJobIsOld"}', value: 1}
           - {labels: '{alertname="OttlaDeadLettersWait"}', value: 1}
+          - {labels: '{alertname="OttlaScheduledRecordsHeld"}', value: 1}
           - {labels: '{alertname="OttlaTransactionIsOld"}', value: 1}
           - {labels: '{alertname="OttlaTransactionHangs"}', value: 1}
           - {labels: '{alertname="OttlaTransactionalIdsRunOut"}', value: 1}

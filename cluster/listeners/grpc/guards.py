@@ -46,6 +46,25 @@ async def conditional(access: RequestAccess, request: Any, handler: CallHandler)
     return await handler(request)
 
 
+async def cancel_scheduled(
+    access: RequestAccess, request: messaging_pb2.CancelScheduledRequest, handler: CallHandler
+) -> Any:
+    """Check the topic. Who may write it may cancel single records, but not those of everybody."""
+    (access.as_request("DeleteRecords") if request.all else access).require(TOPIC, request.topic)
+    return await handler(request)
+
+
+async def count_scheduled(
+    access: RequestAccess, request: messaging_pb2.CountScheduledRequest, handler: CallHandler
+) -> Any:
+    """Refuse the whole call if it names a denied topic, and leave out other denied topics."""
+    if error := await access.first_denial(TOPIC, request.topics):
+        raise error
+    response: messaging_pb2.CountScheduledResponse = await handler(request)
+    _retain_items(response.topics, await access.visible_items(response.topics, _topic_of))
+    return response
+
+
 async def pull_group(
     access: RequestAccess, request: messaging_pb2.PullRequest | messaging_pb2.AcknowledgeRequest, handler: CallHandler
 ) -> Any:

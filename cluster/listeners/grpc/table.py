@@ -121,6 +121,12 @@ _ROWS = (
         "Pull", guards.pull_group, Queue.LONG_POLL, CONSUMER_BYTE_RATE, Limits.TOP_LEVEL, http=True, max_bytes=MEDIUM
     ),
     Method("Acknowledge", guards.pull_group, limits=Limits.TOP_LEVEL, http=True, max_bytes=LARGE),
+    Method(
+        "Schedule", guards.one_topic, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, http=True, max_bytes=LARGE
+    ),
+    Method("CancelScheduled", guards.cancel_scheduled, http=True),
+    Method("ListScheduled", guards.one_topic, quota=CONSUMER_BYTE_RATE, http=True),
+    Method("CountScheduled", guards.count_scheduled, http=True, max_bytes=MEDIUM),
     # LogService
     Method("Produce", PER_PARTITION, Queue.RECORDS, PRODUCER_BYTE_RATE, Limits.TOP_LEVEL, max_bytes=LARGE),
     Method("StreamProduce", PER_PARTITION, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=LARGE),

@@ -1,5 +1,6 @@
 """Decodes requests from the JSON of a body, or from the query of a URL."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import cast
@@ -9,12 +10,15 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from ottla.cluster.limits.item_limits import Body
+from ottla.cluster.messaging.delays.due_time import LONG_DELAY_ADVICE
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.payloads.errors import PayloadError
 from ottla.payloads.json_to_protobuf import fill_message, find_field, is_map, parse_json, shown
+from ottla.v1.messaging_pb2 import PublishRequest
 
 PARAMETERS_MAX = 512
 """Enough for a number and an offset for each partition of a Read."""
+_DELAY_OUT_OF_RANGE = re.compile(r"\S*(delayMs|delay_ms) cannot be .*out of range")
 
 
 def read_json[M: Message](kind: type[M], body: Body) -> M:
@@ -24,7 +28,7 @@ def read_json[M: Message](kind: type[M], body: Body) -> M:
         document = parse_json(str(body, "utf-8"))
     except ValueError as error:
         raise InvalidRequestError(f"the body is not valid JSON: {shown(str(error))}") from None
-    with _as_invalid_request():
+    with _as_invalid_request(kind):
         fill_message(message := kind(), document)
     return message
 
@@ -42,7 +46,7 @@ def read_query[M: Message](kind: type[M], query: str) -> M:
         raise InvalidRequestError(f"the query must be UTF-8, with at most {PARAMETERS_MAX} parameters") from None
     descriptor = cast("Descriptor", kind.DESCRIPTOR)
     texts: dict[FieldDescriptor, list[str]] = {}
-    with _as_invalid_request():
+    with _as_invalid_request(kind):
         for name, values in parameters.items():
             texts.setdefault(find_field(descriptor, name, descriptor.name), []).extend(values)
         fill_message(message := kind(), {field.json_name: _json_value(field, each) for field, each in texts.items()})
@@ -69,8 +73,9 @@ def _json_value(field: FieldDescriptor, texts: list[str]) -> object:
 
 
 @contextmanager
-def _as_invalid_request() -> Iterator[None]:
+def _as_invalid_request(kind: type[Message]) -> Iterator[None]:
     try:
         yield
     except PayloadError as error:
-        raise InvalidRequestError(str(error)) from None
+        is_long_delay = kind is PublishRequest and _DELAY_OUT_OF_RANGE.match(str(error))
+        raise InvalidRequestError(f"{error}. {LONG_DELAY_ADVICE}" if is_long_delay else str(error)) from None

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from uuid import UUID
 
 import msgspec
@@ -11,8 +11,9 @@ from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
-from ottla.cluster.messaging.delays.requests import RepartitionDelay, StoreDelay
+from ottla.cluster.messaging.delays.receipts import ROUND_MS
+from ottla.cluster.messaging.delays.records import ANY_KEY, DelayKey, DelayTarget, DelayValue, decode
+from ottla.cluster.messaging.delays.requests import ApplyChange, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
 from ottla.cluster.messaging.publishing.repeated_requests import check_same
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriable_refusal
@@ -26,10 +27,12 @@ from ottla.records.batch import parse_header
 from ottla.storage.work_steps import yield_to_loop
 
 WAITING_MAX = 250_000
-"""Batches that a node stores until they are due, each with some 300 bytes of memory.
+"""Batches that a node stores until they are due, each with some 400 bytes of memory.
 
 A node that takes over from others may load more, and then accepts no new ones.
 """
+RECEIPTS_MAX = 500_000
+"""Receipts that a node keeps. Cancelling everything that waits makes half as many."""
 MAX_REQUESTS_PER_STEP = 50
 """Requests per iteration of the event loop: some ten milliseconds."""
 
@@ -40,6 +43,14 @@ class TooManyDelaysError(OttlaError):
     code = ErrorCode.RECORD_LIST_TOO_LARGE
 
 
+class TooManyReceiptsError(OttlaError):
+    """A node has reached its limit of receipts, which expire soon."""
+
+    code = ErrorCode.THROTTLING_QUOTA_EXCEEDED
+    retriable = True
+    retry_after_ms = ROUND_MS
+
+
 class DelayedBatch(msgspec.Struct, frozen=True, array_like=True):
     """One request's records for a partition. The fields match those of `DelayValue` and `DueTime`."""
 
@@ -47,6 +58,7 @@ class DelayedBatch(msgspec.Struct, frozen=True, array_like=True):
     partitions: int
     due_ms: int
     delay_ms: int | None = None
+    key_bits: int = ANY_KEY
 
 
 class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -77,8 +89,8 @@ class DelayLeader:
         target = DelayTarget(request.topic, request.partition)
         try:
             shard = self.runtime.shard(str(target))
-            self._require_room()
-            version = formats.DELAYED_RECORD.version_at(self._metadata.image.metadata_level)
+            self.require_room()
+            version = self.format_version
             stores = [_store_request(target, request, delay, version) for delay in request.delays]
         except OttlaError as error:
             return CommittedBatches.of([Refusal.of(error)] * max(1, len(request.delays)))
@@ -89,29 +101,46 @@ class DelayLeader:
             return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
         return CommittedBatches.of(-1 if refusal is None else Refusal.of(refusal) for refusal in refusals)
 
-    async def count_waiting(self, topics: Collection[str]) -> Counter[DelayTarget] | None:
-        """Return how many records wait here for each partition of these topics; None while some are not loaded."""
-        shards, counts = self.runtime.shards(), Counter[DelayTarget]()
-        if not all(shard.is_loaded for shard in shards):
-            return None
-        for shard in shards:
-            async for delivery in in_slices(list(shard.machine.waiting.values()), 1000):
-                if (target := DelayKey.parse(delivery.name).target).topic in topics:
-                    counts[target] += delivery.records
-        return counts
+    @property
+    def format_version(self) -> int:
+        """The version in which batches are written."""
+        return formats.DELAYED_RECORD.version_at(self._metadata.image.metadata_level)
 
-    def _require_room(self) -> None:
-        waiting = sum(len(shard.machine.waiting) for shard in self.runtime.shards())
-        if waiting >= WAITING_MAX:
+    @property
+    def has_room(self) -> bool:
+        """Whether this node may store further batches."""
+        return sum(len(shard.machine.waiting) for shard in self.runtime.shards()) < WAITING_MAX
+
+    def require_room(self) -> None:
+        """Raise TooManyDelaysError unless this node may store further batches."""
+        if not self.has_room:
             raise TooManyDelaysError(
-                f"{waiting} delayed requests wait on this node, which may keep {WAITING_MAX}: put more records into "
-                f"each request, or send it later"
+                f"at least {WAITING_MAX} delayed requests wait on this node, which may keep no more: put more records "
+                f"into each request, or send it later"
             )
+
+    def require_room_for_receipts(self) -> None:
+        """Raise TooManyReceiptsError unless this node may remember further requests."""
+        if sum(len(shard.machine.receipts) for shard in self.runtime.shards()) >= RECEIPTS_MAX:
+            raise TooManyReceiptsError(
+                f"this node remembers {RECEIPTS_MAX} calls that have scheduled or cancelled records in the last five "
+                "minutes, and no more: send it later"
+            )
+
+    async def count_by_topic(self) -> list[tuple[str, int, int]]:
+        """Return for each topic how many records wait in the loaded shards, and how many of them are held back."""
+        waiting, held = Counter[str](), Counter[str]()
+        parts = [part for shard in self.runtime.served() if shard.is_loaded for part in shard.machine.topics.values()]
+        async for part in in_slices(parts):
+            if (topic := self._metadata.image.topic(part.topic_id)) is not None:
+                waiting[topic.name] += part.by_partition.total()
+                held[topic.name] += part.held
+        return [(name, count, held[name]) for name, count in waiting.items()]
 
 
 def _store_request(target: DelayTarget, request: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
     name = DelayKey(target, parse_header(delay.batch).producer_id)
-    value = DelayValue(delay.due_ms, request.topic_id, delay.partitions, delay.batch, version)
+    value = DelayValue(delay.due_ms, request.topic_id, delay.partitions, delay.batch, version, delay.key_bits)
     return StoreDelay(name, value, delay.delay_ms)
 
 
@@ -134,7 +163,7 @@ async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay
 
 
 async def call_all(
-    shard: CoordinatorShard[DelayStateMachine], requests: Sequence[StoreDelay | RepartitionDelay]
+    shard: CoordinatorShard[DelayStateMachine], requests: Sequence[StoreDelay | ApplyChange]
 ) -> list[OttlaError | None]:
     """Return the refusal of each request, or None.
 
@@ -149,9 +178,7 @@ async def call_all(
     return [call.result() for call in calls]
 
 
-async def _call(
-    shard: CoordinatorShard[DelayStateMachine], request: StoreDelay | RepartitionDelay
-) -> OttlaError | None:
+async def _call(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay | ApplyChange) -> OttlaError | None:
     try:
         await (_store(shard, request) if isinstance(request, StoreDelay) else shard.call(request))
     except OttlaError as error:

@@ -4,12 +4,15 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.placement import partition_for
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.delays.delay_leader import DelayedBatch, DelayedBatches, DelayLeader
+from ottla.cluster.messaging.delays.delivery_rules import DeliveryRules
 from ottla.cluster.messaging.delays.due_record_sender import DueRecordSender
 from ottla.cluster.messaging.delays.due_time import DueTime
 from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
-from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext
+from ottla.cluster.messaging.delays.partition_delivery import CONCURRENT_SENDS_MAX, DeliveryContext, log
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.delays.reused_ids import ReusedIds
 from ottla.cluster.messaging.publishing.publish_service import PublishService
@@ -26,17 +29,14 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.clock import Clock
-from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
-from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
-from ottla.storage.validated_batches import may_take_long, validate_by_either_clock
 
 PARTITIONS = 12
 """The fixed number of partitions of `__delayed_records`, enough to share the work among the nodes."""
@@ -60,6 +60,8 @@ class DelayedRequest(NamedTuple):
     partitions: int
     """The topic's number of partitions, or 0 if the client chose this one."""
     due: DueTime
+    key_bits: int
+    """See `key_bits_of`."""
 
 
 def _leader_in(image: MetadataImage, target: DelayTarget) -> int | None:
@@ -95,7 +97,7 @@ class DelayService:
         admin: AdminService,
         peers: PeerRpc,
         clock: Clock,
-        settings: TopicSettings,
+        rules: DeliveryRules,
         partitions: ServedPartitions,
     ) -> None:
         """`leader` handles the partitions that this node leads."""
@@ -104,10 +106,14 @@ class DelayService:
         self._leaders = peers.register(STORE_DELAYED, leader, _DelayLeaderLocator(admin))
         self._reused_ids = ReusedIds(partitions, admin, peers)
         self.clock = clock
-        context = DeliveryContext(publish, EarlierAppends(partitions, admin, peers), self._reused_ids, admin, clock)
-        self._sender = DueRecordSender(leader, context)
+        earlier, slots = EarlierAppends(partitions, admin, peers), asyncio.Semaphore(CONCURRENT_SENDS_MAX)
+        self._sender = DueRecordSender(
+            DeliveryContext(
+                leader, publish, earlier, self._reused_ids, rules, admin, clock, slots, RateLimitedLogger(log)
+            )
+        )
         self._admin = admin
-        self._settings = settings
+        self._rules = rules
         configs = {"max.message.bytes": str(MAX_MESSAGE_BYTES)}
         self._own_topic = InternalTopic(admin, DELAYS_TOPIC, PARTITIONS, configs)
         self._topic_needed = asyncio.Event()
@@ -146,12 +152,14 @@ class DelayService:
             raise BatchTooLargeError(
                 f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {BATCH_BYTES_MAX}"
             )
-        config = self._settings.of(topic, self._admin.image).log
-        machine_ms = due.wall_ms + self.clock.shown_ms() - self.clock.wall_ms()
-        if not may_take_long(batch):
-            validate_by_either_clock(batch, config, due.wall_ms, machine_ms)
-            return
-        await run_in_cpu_thread(validate_by_either_clock, batch, config, due.wall_ms, machine_ms)
+        await self._rules.check_batch(topic, batch, due.wall_ms)
+
+    def own_topic(self) -> TopicImage:
+        """Return `__delayed_records`. If it does not exist, begin to create it, and raise a retriable error."""
+        if (topic := self._admin.image.topics_by_name.get(DELAYS_TOPIC)) is None:
+            self._topic_needed.set()
+            raise CoordinatorNotAvailableError(f"{DELAYS_TOPIC} is being created")
+        return topic
 
     def submit(
         self, target: DelayTarget, request: DelayedRequest, max_wait_s: float, order: PublishOrder | None
@@ -169,39 +177,44 @@ class DelayService:
         if DELAYS_TOPIC not in self._admin.image.topics_by_name:
             self._topic_needed.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
-        refusals = await self._refuse_reused_ids(target, requests, orders)
+        settled = await self._settle_used_ids(target, requests, orders)
         batches = [
-            DelayedBatch(batch, count, due.wall_ms, due.delay_ms)
-            for (batch, count, due), refusal in zip(requests, refusals, strict=True)
-            if refusal is None
+            DelayedBatch(batch, count, due.wall_ms, due.delay_ms, key_bits)
+            for index, (batch, count, due, key_bits) in enumerate(requests)
+            if index not in settled
         ]
         results: list[int | Refusal] = []
         if batches:
             wait_ms = int(LEADER_SHARE * timeout_s * 1000)
             sent = DelayedBatches(target.topic, topic.topic_id, target.partition, wait_ms, batches)
             results += (await self._leaders.call_target_once(sent, timeout_s)).results
-        for index, refusal in enumerate(refusals):
-            if refusal is not None and index <= len(results):
-                results.insert(index, refusal)
+        for index, result in settled.items():
+            if index <= len(results):
+                results.insert(index, result)
         return CommittedBatches.of(results)
 
-    async def _refuse_reused_ids(
+    async def _settle_used_ids(
         self, target: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int]
-    ) -> list[Refusal | None]:
-        """Return a refusal for each request whose id is in use or that follows such a one in its order, else None."""
+    ) -> dict[int, int | Refusal]:
+        """Return the results of the requests that are not stored, by their indexes.
+
+        A repeat of a delivered one succeeds. One whose id is in use is refused, and so are those after it in its order.
+        """
         batches = [request.batch for request in requests]
         try:
-            reasons = (await self._reused_ids.find(target, batches, ID_CHECK_SHARE * ATTEMPT_S)).reasons
+            used = await self._reused_ids.find(target, batches, ID_CHECK_SHARE * ATTEMPT_S)
         except OttlaError:
             # Delayed records do not need their topic's leader yet. If their id is in use, they get another when due.
-            reasons = {}
-        refusals: list[Refusal | None] = []
+            return {}
+        reasons, delivered = used.reasons, set(used.delivered)
+        settled: dict[int, int | Refusal] = {}
         by_order: dict[int, Refusal] = {}
         for index, order in enumerate(orders):
             if index in reasons:
                 by_order.setdefault(order, Refusal.of(InvalidRecordError(reasons[index])))
-            refusals.append(by_order.get(order))
-        return refusals
+            if order in by_order or index in delivered:
+                settled[index] = by_order.get(order, -1)
+        return settled
 
 
 class _DelayLog(NamedTuple):

@@ -7,7 +7,6 @@ their request ids, so the topic's leader recognizes duplicates.
 import asyncio
 
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext, PartitionDelivery
 from ottla.cluster.messaging.delays.records import DelayKey
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery
@@ -23,8 +22,8 @@ CHECK_INTERVAL_S = 1.0
 class DueRecordSender:
     """Passes due records to the deliveries of their partitions."""
 
-    def __init__(self, leader: DelayLeader, context: DeliveryContext) -> None:
-        self._leader = leader
+    def __init__(self, context: DeliveryContext) -> None:
+        self._leader = context.leader
         self._clock = context.clock
         self._context = context
         self._deliveries: dict[tuple[CoordinatorShard[DelayStateMachine], str], PartitionDelivery] = {}
@@ -64,12 +63,12 @@ class DueRecordSender:
         target = DelayKey.parse(due.name).target
         key = shard, str(target)
         delivery = self._deliveries.get(key)
+        is_new = delivery is None
         if delivery is None:
             delivery = self._deliveries[key] = PartitionDelivery(shard, target, self._context)
-            delivery.waiting.append(due)
+        delivery.add_due(due)
+        if is_new:
             tasks.create_task(self._run(key, delivery))
-        else:
-            delivery.waiting.append(due)
 
     async def _run(self, key: tuple[CoordinatorShard[DelayStateMachine], str], delivery: PartitionDelivery) -> None:
         try:

@@ -6,6 +6,8 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 
 MAX_DELAY_MS = 366 * 24 * 3600 * 1000
 """A year: a longer delay is most likely a mistake in the unit."""
+LONG_DELAY_ADVICE = "The delay_ms of Publish has 32 bits, which is 24 days: use deliver_at for a later time"
+"""Some libraries turn a larger number into a negative one."""
 
 
 class DueTime(NamedTuple):
@@ -28,7 +30,7 @@ class DueTime(NamedTuple):
     def after(cls, delay_ms: int, now_wall_ms: int) -> Self | None:
         """Return a time after a delay, or None without a delay. Raises InvalidRequestError."""
         if delay_ms < 0:
-            raise InvalidRequestError(f"delay_ms is {delay_ms}: leave it out for now")
+            raise InvalidRequestError(f"delay_ms is {delay_ms}: leave it out for now. {LONG_DELAY_ADVICE}")
         _check(delay_ms, "delay_ms")
         return cls(now_wall_ms + delay_ms, delay_ms) if delay_ms else None
 

@@ -1,14 +1,24 @@
-"""Records of `__delayed_records`: a request's records for one partition, until they are appended there. Pure."""
+"""Records of `__delayed_records`: batches until they are appended to their topics, and receipts of requests. Pure."""
 
+from collections.abc import Iterable
+from enum import IntEnum
 from typing import NamedTuple, Self
 from uuid import UUID
+from zlib import crc32
 
 import msgspec
 
+from ottla.cluster.security.caller import Caller
 from ottla.common import formats
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import HEADER_BYTES, compression_and_count
-from ottla.records.buffer import Buffer
+
+RECEIPT_PREFIX = "/"
+"""It begins the key of a receipt, and no topic's name."""
+ANY_KEY = -1
+PLACE_BITS = 20
+"""A batch has fewer records than this many bits can count."""
+VERSION_1_FIELDS = 5
 
 
 class DelayTarget(NamedTuple):
@@ -39,9 +49,35 @@ class DelayKey(NamedTuple):
         topic, partition, request = text.rsplit("/", 2)
         return cls(DelayTarget(topic, int(partition)), int(request, 16))
 
+    @staticmethod
+    def partition_in(text: str) -> int:
+        """Parse only the partition, which is three times as fast."""
+        return int(text.rsplit("/", 2)[1])
+
+
+class NamedVersion(msgspec.Struct, frozen=True, array_like=True):
+    """What `Schedule` stores together with its record."""
+
+    name: str
+    number: int
+    """Distinguishes it from the name's other versions."""
+    owner: Caller
+    fingerprint: bytes
+    """Of everything that its request has asked for."""
+    cron: str = ""
+    time_zone: str = ""
+    ttl_ms: int = 0
+    is_last_run: bool = False
+    """The schedule was cancelled or replaced when this run was already due."""
+
+    @property
+    def repeats(self) -> bool:
+        """Whether another run follows this one."""
+        return bool(self.cron) and not self.is_last_run
+
 
 class DelayValue(msgspec.Struct, frozen=True, array_like=True):
-    """A delayed batch as it is stored in the log."""
+    """A delayed batch as it is stored in the log. Version 1 ends with `version`."""
 
     due_ms: int
     topic_id: UUID
@@ -49,39 +85,77 @@ class DelayValue(msgspec.Struct, frozen=True, array_like=True):
     """The topic's number of partitions when keys were assigned to them, or 0 if the client chose this one."""
     batch: bytes
     version: int = 1
+    key_bits: int = ANY_KEY
+    """See `key_bits_of`."""
+    place: int | None = None
+    """Orders the batches that are due together: the offset at which it was first stored, and in PLACE_BITS more, the
+    index of its first record there. None: its own offset.
+    """
+    cancelled: tuple[int, ...] = ()
+    """The indexes of records that must not be delivered. They stay in the batch, so that the others keep their ids."""
+    named: NamedVersion | None = None
+
+    @property
+    def repeats(self) -> bool:
+        """Whether it is a run of a schedule, and another one follows."""
+        return self.named is not None and self.named.repeats
+
+    @property
+    def records(self) -> int:
+        """The number of records that wait; 0 if the batch is malformed, which its delivery reports."""
+        return compression_and_count(self.batch)[1] - len(self.cancelled) if len(self.batch) >= HEADER_BYTES else 0
 
 
 class _DelayHeader(msgspec.Struct, frozen=True, array_like=True):
-    """A `DelayValue`, decoded without copying its batch. `due_ms` and `version` keep their places in all versions."""
+    """`version` keeps its place in all versions."""
 
-    due_ms: int
+    due_ms: msgspec.Raw
     topic_id: msgspec.Raw
     partitions: msgspec.Raw
     batch: msgspec.Raw
     version: int = 1
 
 
-class _DelayBatch(msgspec.Struct, frozen=True, array_like=True):
-    """A `DelayValue` with a view of its batch."""
+class Outcome(IntEnum):
+    """What has become of a record that waited (numbers of ottla.v1.ScheduledOutcome)."""
 
-    due_ms: int
-    topic_id: msgspec.Raw
-    partitions: msgspec.Raw
-    batch: memoryview
+    NOTHING_WAITS = 1
+    CANCELLED = 2
+    TOO_LATE = 3
+    UNCHANGED = 4
+
+
+class Receipt(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to a request, stored together with its effect, so that a repeat has none."""
+
+    version: int = 1
+    fingerprint: bytes = b""
+    outcome: Outcome = Outcome.NOTHING_WAITS
+    cancelled: int = 0
+    too_late: int = 0
+    number: int = 0
+    """Of the version that the request has stored or confirmed."""
+    due_ms: int = 0
+    continues_below: int | None = None
+    """While a whole topic is being cancelled: the place of the first batch that is too new for it."""
+    has_ended_schedule: bool = False
+    """Whether the request has cancelled or replaced a cron schedule."""
 
 
 class DelayRecord(NamedTuple):
     """One record of the log."""
 
     name: str
-    value: DelayValue | None
-    """None once the batch was appended to its topic, or never will be."""
+    value: DelayValue | Receipt | None
+    """None once a batch was appended to its topic or never will be, and when a receipt has expired."""
     stands_alone: bool = True
 
     def encoded(self) -> tuple[bytes, bytes | None]:
         """Return the key and value for the log."""
-        encoded = None if self.value is None else msgspec.msgpack.encode(self.value)
-        return self.name.encode(), encoded
+        value: object = self.value
+        if isinstance(value, DelayValue) and value.version == 1:
+            value = msgspec.structs.astuple(value)[:VERSION_1_FIELDS]
+        return self.name.encode(), None if value is None else msgspec.msgpack.encode(value)
 
 
 class UnreadableDelayError(OttlaError):
@@ -90,37 +164,41 @@ class UnreadableDelayError(OttlaError):
     code = ErrorCode.CORRUPT_MESSAGE
 
 
-def due_ms_of(value: bytes) -> int:
-    """Return the due time. Raises UnreadableDelayError, UnknownFormatError."""
-    try:
-        header = _due_decoder.decode(value)
-    except msgspec.MsgspecError as error:
-        raise UnreadableDelayError(f"a record of __delayed_records is malformed: {error}") from error
-    formats.DELAYED_RECORD.check(header.version, "a record of __delayed_records")
-    return header.due_ms
+def label_of(topic_id: UUID, name: str) -> str:
+    """Return the key that all versions of a name share. It chooses their coordinator, and is no batch's key."""
+    return f"{topic_id.hex} {name}"
 
 
-def records_in(value: bytes) -> int:
-    """Return the number of records in a value that `due_ms_of` has accepted; 0 if its batch is malformed."""
-    try:
-        return count_records(_batch_decoder.decode(value).batch)
-    except msgspec.MsgspecError:
-        return 0
-
-
-def count_records(batch: Buffer) -> int:
-    """Return the number of records in a batch; 0 if it is malformed, which its delivery reports."""
-    return compression_and_count(batch)[1] if len(batch) >= HEADER_BYTES else 0
+def key_bits_of(keys: Iterable[bytes | None]) -> int:
+    """Return a Bloom filter of 62 bits, so that a search for a key reads only few of the other batches."""
+    bits = 0
+    for key in keys:
+        if key is not None:
+            first, second = divmod(crc32(key) % (62 * 62), 62)
+            bits |= 1 << first | 1 << second
+    return bits
 
 
 def decode(value: bytes) -> DelayValue:
-    """Decode a value. Raises UnreadableDelayError."""
+    """Decode a batch's value. Raises UnreadableDelayError, UnknownFormatError."""
+    formats.DELAYED_RECORD.check(_decode(_header_decoder, value).version, "a record of __delayed_records")
+    return _decode(_value_decoder, value)
+
+
+def decode_receipt(value: bytes) -> Receipt:
+    """Decode a receipt. Raises UnreadableDelayError, UnknownFormatError."""
+    receipt = _decode(_receipt_decoder, value)
+    formats.DELAY_RECEIPT.check(receipt.version, "a record of __delayed_records")
+    return receipt
+
+
+def _decode[T](decoder: msgspec.msgpack.Decoder[T], value: bytes) -> T:
     try:
-        return _decoder.decode(value)
+        return decoder.decode(value)
     except msgspec.MsgspecError as error:
         raise UnreadableDelayError(f"a record of __delayed_records is malformed: {error}") from error
 
 
-_due_decoder = msgspec.msgpack.Decoder(_DelayHeader)
-_decoder = msgspec.msgpack.Decoder(DelayValue)
-_batch_decoder = msgspec.msgpack.Decoder(_DelayBatch)
+_header_decoder = msgspec.msgpack.Decoder(_DelayHeader)
+_value_decoder = msgspec.msgpack.Decoder(DelayValue)
+_receipt_decoder = msgspec.msgpack.Decoder(Receipt)

@@ -32,6 +32,8 @@ class ReusedId(msgspec.Struct, frozen=True, array_like=True):
     reason: str = ""
     later: list[tuple[int, str]] = []
     """The same for further batches."""
+    delivered: list[int] = []
+    """The indexes of the batches that are committed. Storing one again would let a client cancel what has appeared."""
 
     @property
     def reasons(self) -> dict[int, str]:
@@ -59,14 +61,15 @@ class ReusedIds:
     async def handle_rpc(self, query: FindReusedId) -> ReusedId:
         """Answer a query. Raises OttlaError if this node does not have the partition."""
         yield_budget = YieldBudget()
-        reused: list[tuple[int, str]] = []
+        reused, delivered = list[tuple[int, str]](), list[int]()
         for index, batch in enumerate(query.batches):
             partition = self._partitions.serve(query.topic, query.partition)
             try:
                 duplicate = partition.log.duplicate_of(parse_header(batch))
                 if duplicate is not None:
                     await check_repeat(partition, duplicate.first_offset, batch)
+                    delivered += [index] if duplicate.first_offset < partition.high_watermark else []
             except InvalidRecordError as error:
                 reused.append((index, str(error)))
             await yield_budget.pause()
-        return ReusedId(*reused[0], reused[1:]) if reused else ReusedId()
+        return ReusedId(*reused[0], reused[1:], delivered) if reused else ReusedId(delivered=delivered)

@@ -6,15 +6,31 @@ topic: each batch carries its request id, which the topic's own log recognizes
 """
 
 import heapq
+import sys
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from enum import Enum, auto
 from functools import partial
 from typing import Protocol
+from uuid import UUID
 
 import msgspec
 
 from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
-from ottla.cluster.messaging.delays.records import DelayRecord, count_records, due_ms_of, records_in
+from ottla.cluster.messaging.delays.entry_locks import EntryLocks
+from ottla.cluster.messaging.delays.receipts import RECEIPTS_KEY, Receipts
+from ottla.cluster.messaging.delays.records import (
+    PLACE_BITS,
+    RECEIPT_PREFIX,
+    DelayKey,
+    DelayRecord,
+    DelayValue,
+    Receipt,
+    decode,
+    decode_receipt,
+    label_of,
+)
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 from ottla.storage.producers.request_ids import KEPT_MS
@@ -35,18 +51,52 @@ class DeliveryTimer(Protocol):
         ...
 
 
+class TopicDelays(msgspec.Struct, gc=False):
+    """The records that wait for one topic."""
+
+    topic_id: UUID
+    batches: int = 0
+    by_partition: Counter[int] = msgspec.field(default_factory=Counter)
+    held: int = 0
+    held_because: str = ""
+
+
+class Stage(Enum):
+    """Where a batch is. It moves only downwards."""
+
+    INHERITED = auto()
+    """An earlier coordinator has stored it, and it waits for its time."""
+    STORED = auto()
+    QUEUED = auto()
+    """It is due, and the delivery of its partition has it."""
+    GONE = auto()
+
+
 class PendingDelivery(msgspec.Struct, gc=False):
-    """A batch that is not delivered yet."""
+    """A batch that is not delivered yet. See `DelayValue` for the fields that it has, too."""
 
     name: str
     due_ms: int
     offset: int
     """Its offset in `__delayed_records`."""
+    place: int
+    topic: TopicDelays
+    stage: Stage
     records: int = 0
+    key_bits: int = 0
+    label: str = ""
+    """See `label_of`. It is empty without a name."""
+    repeats: bool = False
     known_until_ms: int = 0
     """0 if it was not sent yet. Otherwise it may already be in its partition and must not go to another one; until this
     time the partition's log recognizes its request id.
     """
+    held_because: str = ""
+
+    @property
+    def lock_key(self) -> str:
+        """Whoever changes it must have the lock of this key."""
+        return self.label or self.name
 
 
 class DelayStateMachine:
@@ -54,17 +104,29 @@ class DelayStateMachine:
 
     def __init__(self, alarm: DeliveryTimer) -> None:
         self.waiting: dict[str, PendingDelivery] = {}
+        self.topics: dict[UUID, TopicDelays] = {}
+        self.receipts = Receipts()
+        self.locks = EntryLocks()
         self.uncommitted: dict[str, list[bytes]] = {}
         """By name: the batches of requests in progress. A later one replaces an earlier one, so they must be equal."""
         self._alarm = alarm
-        self._by_time: list[tuple[int, int, PendingDelivery]] = []
+        self._by_time: list[tuple[int, int, int, PendingDelivery]] = []
+        self._by_label: dict[str, tuple[PendingDelivery, ...]] = {}
         self._next_offset = -1
-        # An earlier coordinator may have sent batches up to this offset that are due by this time. The time allows for
-        # a difference between their clocks.
-        self._inherited_until_offset = -1
+        # An earlier coordinator may have sent its batches that are due by this time, which allows for a difference
+        # between their clocks.
         self._inherited_until_ms = 0
         # Delivered batches that could not be marked in the log. By partition: when to retry, and their names.
         self._unmarked: dict[str, tuple[int, list[str]]] = {}
+
+    def versions_of(self, label: str) -> list[PendingDelivery]:
+        """Return what waits under a name, the latest last. Earlier ones were replaced too late."""
+        return sorted(self._by_label.get(label, ()), key=lambda delivery: delivery.place)
+
+    def may_be_sent(self, delivery: PendingDelivery) -> bool:
+        """Return whether a batch may be in its topic, or on its way there."""
+        is_inherited_and_due = delivery.stage is Stage.INHERITED and delivery.due_ms <= self._inherited_until_ms
+        return is_inherited_and_due or delivery.known_until_ms > 0
 
     # For the task that delivers due records.
 
@@ -79,13 +141,20 @@ class DelayStateMachine:
         looked_at = 0
         while self._by_time and self._by_time[0][0] <= wall_ms and looked_at < max_batches:
             looked_at += 1
-            _, _, delivery = heapq.heappop(self._by_time)
-            # A batch that was stored twice is in the heap twice.
-            if self.waiting.get(delivery.name) is delivery:
-                if delivery.offset <= self._inherited_until_offset and delivery.due_ms <= self._inherited_until_ms:
+            delivery = heapq.heappop(self._by_time)[-1]
+            if delivery.stage in (Stage.INHERITED, Stage.STORED):
+                if self.may_be_sent(delivery):
                     delivery.known_until_ms = delivery.due_ms + KNOWN_MS
+                delivery.stage = Stage.QUEUED
                 due.append(delivery)
         return due
+
+    def set_held(self, delivery: PendingDelivery, reason: str) -> None:
+        """Note why a due batch is not delivered. The reason is empty once it may go."""
+        if delivery.stage is not Stage.GONE:
+            delivery.topic.held += delivery.records * (bool(reason) - bool(delivery.held_because))
+            delivery.held_because = sys.intern(reason)
+            delivery.topic.held_because = reason or delivery.topic.held_because
 
     def delivered(self, partition_name: str, names: Sequence[str], now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Mark batches as finished in the log, and retry until that succeeds."""
@@ -108,42 +177,85 @@ class DelayStateMachine:
         """Set the offset of the next record."""
         self._next_offset = offset
 
-    def read(self, key: bytes, value: bytes | None, _now: Timestamps) -> None:
+    def read(self, key: bytes, value: bytes | None, now: Timestamps) -> None:
         """Load one record of the log."""
         name = key.decode()
-        if value is None:
-            self.waiting.pop(name, None)
+        if name.startswith(RECEIPT_PREFIX):
+            self.receipts.prepare((), now.now_ms)
+            self.receipts.apply(name, None if value is None else decode_receipt(value))
         else:
-            self.waiting[name] = PendingDelivery(name, due_ms_of(value), self._next_offset, records_in(value))
+            self._apply(name, None if value is None else decode(value), self._next_offset, Stage.INHERITED)
 
     def read_all(self) -> Iterator[None]:
         """Sort the loaded batches by time."""
         for number, delivery in enumerate(self.waiting.values(), 1):
-            heapq.heappush(self._by_time, (delivery.due_ms, delivery.offset, delivery))
+            heapq.heappush(self._by_time, (delivery.due_ms, delivery.place, delivery.offset, delivery))
             if number % READ_PER_STEP == 0:
                 yield
 
     def loaded(self, now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Start delivering. Earlier batches may have been sent by the previous coordinator."""
-        self._inherited_until_offset = self._next_offset
         self._inherited_until_ms = now.wall_ms + SKEW_MAX_MS
         self._alarm.set()
         return CoordinatorStep()
 
     def replay(self, records: Sequence[DelayRecord]) -> None:
         """Apply committed records."""
-        for offset, record in enumerate(records, self._next_offset):
-            if record.value is None:
-                self.waiting.pop(record.name, None)
-                continue
-            delivery = PendingDelivery(record.name, record.value.due_ms, offset, count_records(record.value.batch))
-            self.waiting[delivery.name] = delivery
-            heapq.heappush(self._by_time, (delivery.due_ms, offset, delivery))
-            if self._by_time[0][2] is delivery:
-                self._alarm.set()
+        for offset, (name, value, _) in enumerate(records, self._next_offset):
+            if isinstance(value, Receipt) or name.startswith(RECEIPT_PREFIX):
+                self.receipts.apply(name, value if isinstance(value, Receipt) else None)
+            elif delivery := self._apply(name, value, offset, Stage.STORED):
+                heapq.heappush(self._by_time, (delivery.due_ms, delivery.place, offset, delivery))
+                if self._by_time[0][-1] is delivery:
+                    self._alarm.set()
+        # A name that is replaced again and again must not fill the heap until its versions would have been due.
+        if len(self._by_time) > 2 * len(self.waiting) + READ_PER_STEP:
+            self._by_time = [entry for entry in self._by_time if entry[-1].stage is not Stage.GONE]
+            heapq.heapify(self._by_time)
+
+    def _apply(self, name: str, value: DelayValue | None, offset: int, stage: Stage) -> PendingDelivery | None:
+        """Apply a batch's record. Returns the batch if it has a new place in the order of time."""
+        known = self.waiting.get(name)
+        if known is not None and value is not None and (known.stage is Stage.QUEUED or known.due_ms == value.due_ms):
+            # It was rewritten or stored twice, and remembers whether it was sent.
+            self._count(known, value.records - known.records)
+            known.offset, known.due_ms, known.repeats = offset, value.due_ms, value.repeats
+            return None
+        if known is not None:
+            self._forget(known)
+        if value is None:
+            return None
+        topic = self.topics.get(value.topic_id) or self.topics.setdefault(value.topic_id, TopicDelays(value.topic_id))
+        place = offset << PLACE_BITS if value.place is None else value.place
+        delivery = self.waiting[name] = PendingDelivery(name, value.due_ms, offset, place, topic, stage)
+        delivery.key_bits, delivery.repeats = value.key_bits, value.repeats
+        topic.batches += 1
+        self._count(delivery, value.records)
+        if value.named is not None:
+            label = delivery.label = label_of(value.topic_id, value.named.name)
+            self._by_label[label] = (*self._by_label.get(label, ()), delivery)
+        return delivery
+
+    def _forget(self, delivery: PendingDelivery) -> None:
+        del self.waiting[delivery.name]
+        delivery.stage = Stage.GONE
+        self._count(delivery, -delivery.records)
+        delivery.topic.batches -= 1
+        if not delivery.topic.batches:
+            del self.topics[delivery.topic.topic_id]
+        if others := tuple(each for each in self._by_label.pop(delivery.label, ()) if each is not delivery):
+            self._by_label[delivery.label] = others
+
+    @staticmethod
+    def _count(delivery: PendingDelivery, more: int) -> None:
+        delivery.records += more
+        delivery.topic.by_partition[DelayKey.partition_in(delivery.name)] += more
+        delivery.topic.held += more if delivery.held_because else 0
 
     def expire(self, key: str, now: Timestamps) -> CoordinatorStep[DelayRecord]:
-        """Retry to mark delivered batches."""
+        """Retry to mark delivered batches, or delete old receipts."""
+        if key == RECEIPTS_KEY:
+            return self.receipts.expire(now.now_ms)
         retry_ms, names = self._unmarked.get(key, (0, []))
         if not names or retry_ms > now.now_ms:
             return CoordinatorStep()
@@ -154,10 +266,13 @@ class DelayStateMachine:
         return self.delivered(key, portion, now)
 
     def next_deadline_ms(self, key: str) -> int | None:
-        """Return when marking must be retried."""
+        """Return when `expire` has work."""
+        if key == RECEIPTS_KEY:
+            return self.receipts.first_expiry_ms
         unmarked = self._unmarked.get(key)
         return None if unmarked is None else unmarked[0]
 
     def deadlines(self) -> Iterable[tuple[str, int]]:
-        """Return nothing: no deadlines exist after loading."""
-        return ()
+        """Return when the loaded receipts expire."""
+        first_ms = self.receipts.first_expiry_ms
+        return () if first_ms is None else [(RECEIPTS_KEY, first_ms)]

@@ -26,6 +26,8 @@ class AuditKind(StrEnum):
     SETTING_CHANGED = "setting_changed"
     TOPIC_DELETED = "topic_deleted"
     RECORDS_DELETED = "records_deleted"
+    SCHEDULE_SET = "schedule_set"
+    SCHEDULED_CANCELLED = "scheduled_cancelled"
     GROUP_DELETED = "group_deleted"
     OFFSETS_DELETED = "offsets_deleted"
     OFFSETS_RESET = "offsets_reset"

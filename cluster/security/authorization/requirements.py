@@ -65,6 +65,10 @@ REQUIRED: Mapping[str, Requirement] = {
     "PublishAtomic": _WRITE,
     "PublishConditional": _WRITE._replace(note="The client also needs READ on the topic."),
     "StreamPublish": _WRITE,
+    "Schedule": _WRITE._replace(note="The right is checked again whenever the record is due."),
+    "CancelScheduled": _WRITE._replace(note="With `all`, the client needs the right of DeleteRecords instead."),
+    "ListScheduled": _READ,
+    "CountScheduled": _LIST_TOPICS,
     "InitProducerId": Requirement(
         {CLUSTER: Operation.IDEMPOTENT_WRITE, TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},
         "Without a transactional id, the client needs either IDEMPOTENT_WRITE on the cluster or WRITE on at least one "

@@ -39,6 +39,7 @@ CHECKS = {
     "app-pause": "No input of a service waits longer than longest_pause_seconds while its partition is stalled.",
     "app-check": "The app's own function check() raises no exception at the end.",
     "wrong-read": "Compacted, trimmed and tiered topics return what they must keep. Read resumes at its cursor.",
+    "wrong-timer": "A cancelled or replaced record never appears, and any other scheduled record or run appears once.",
     "lost-update": "Conditional publishes raise a counter by one each, and none that was ABORTED is stored.",
     "wrong-job": "A queue delivers every job, those of a key in order, and none after its confirmed acknowledgement.",
     "stalled-queue": "After ten calm seconds, an idle worker waits at most 2 s for a job, and 1 s for a confirmation.",

@@ -321,7 +321,10 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "app-check": has_app_finished and "app-check" in run.watches,
         **{name: name in run.watches for name in ("crash", "invariant", "judged-slow")},
         **{name: name in run.watches and is_complete for name in ("wrong-read", "wrong-restore", "unrepaired")},
-        **{name: name in run.watches and is_complete for name in ("lost-update", "wrong-job", "stalled-queue")},
+        **{
+            name: name in run.watches and is_complete
+            for name in ("wrong-timer", "lost-update", "wrong-job", "stalled-queue")
+        },
         "no-adaptation": any(fault.lasting for fault in history.faults),
         "no-failover": "no-failover" in run.watches and bool(history.faults),
         "no-recovery": "no-recovery" in run.watches and is_complete,

@@ -11,6 +11,7 @@ SECTIONS = {
         "produce": "records:produce",
         "consume": "records:consume",
         "groups": "groups:app",
+        "scheduled": "scheduled:app",
         "cluster": "cluster:cluster_app",
         "top": "console.commands:top",
     },

@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
+from ottla.client.maintenance.scheduled_counts import scheduled_counts
 from ottla.client.offsets import OffsetSpec
 from ottla.common.concurrency import run_to_their_ends
 from ottla.retries import topic_names
@@ -68,14 +69,9 @@ def _in_retry_log(partition: groups_pb2.QueuePartition) -> int | None:
 
 async def waiting_delays(admin: Admin, topic: str, partitions: Sequence[int]) -> int | None:
     """Return how many delayed records are still to be appended to some partitions; None if that is not known."""
-    try:
-        brokers = (await admin.describe_cluster()).brokers
-        answers = await run_to_their_ends(admin.log_dir(each.node_id, [topic]) for each in brokers if not each.fenced)
-    except ClientError:
+    if (counts := (await scheduled_counts(admin, [topic])).by_topic) is None:
         return None
-    if not all(answer.HasField("delayed") for answer in answers):
-        return None
-    return sum(each.records for answer in answers for each in answer.delayed.partitions if each.partition in partitions)
+    return sum(count.partitions[number] for count in counts.values() for number in partitions)
 
 
 async def bytes_beyond_retention(admin: Admin, topic: str, retention_ms: int, retention_bytes: int) -> int | None:

@@ -23,6 +23,7 @@ from ottla.client.claim_checks.value_store import ValueStore
 from ottla.cluster.groups.records import group_record
 from ottla.cluster.membership import directory_id
 from ottla.cluster.messaging.delays import records as delays
+from ottla.cluster.messaging.delays.receipts import request_receipt_key
 from ottla.cluster.messaging.finished import retention as finished_retention
 from ottla.cluster.messaging.finished.finish_times import FinishNote
 from ottla.cluster.messaging.reading.cursor import Coverage, Cursor, Position, parse_cursor
@@ -30,6 +31,7 @@ from ottla.cluster.object_storage import keys
 from ottla.cluster.object_storage.backups import catalog
 from ottla.cluster.object_storage.chains import object_format
 from ottla.cluster.replication import applied_metadata, high_watermarks
+from ottla.cluster.security.caller import Caller
 from ottla.cluster.shares.core import records as shares
 from ottla.cluster.transactions.core import records as transactions
 from ottla.common import formats
@@ -327,6 +329,8 @@ async def _read_claim_check(parts: Parts) -> object:
 _ORIGIN = dead_letter_records.RecordOrigin("t", 3, 5, NOW_MS, "g", str(TOPIC_ID))
 _REASON = dead_letter_records.FailureReason("Error", "message", "trace", 2)
 _DELAYED = str(delays.DelayKey(delays.DelayTarget("t", 3), 255)), delays.DelayValue(NOW_MS, TOPIC_ID, 4, b"batch")
+_NAMED = delays.NamedVersion("n", 1, Caller("User:a", "h", "c", "GRPC"), b"f", "0 6 * * *", "UTC", 2, is_last_run=True)
+_RECEIPT = delays.Receipt(1, b"f", delays.Outcome.TOO_LATE, 2, 3, 4, NOW_MS, 5, has_ended_schedule=True)
 _OFFSET = group_record.OffsetCommitValue(offset=5, leader_epoch=2, metadata="m", commit_timestamp=1, topic_id=TOPIC_ID)
 _SHARE = shares.ShareSnapshot(1, 2, 3, 4, 5, 6, [shares.StateBatch(4, 7, shares.DeliveryState.ARCHIVED, 2)], [(3, 4)])
 _TRANSACTION = transactions.TransactionMetadata(
@@ -354,8 +358,18 @@ SAMPLES = {
     "claim check": Sample(_write_claim_check, _read_claim_check, (formats.CLAIM_CHECK,)),
     "delayed record": _record(
         delays.DelayRecord(*_DELAYED),
-        lambda key, value: (delays.DelayKey.parse(key.decode()), delays.due_ms_of(value), delays.decode(value)),
+        lambda key, value: (delays.DelayKey.parse(key.decode()), delays.decode(value)),
         formats.DELAYED_RECORD,
+    ),
+    "scheduled record": _record(
+        delays.DelayRecord(_DELAYED[0], delays.DelayValue(NOW_MS, TOPIC_ID, 4, b"batch", 2, 5, 6, (7,), _NAMED)),
+        lambda _key, value: delays.decode(value),
+        formats.DELAYED_RECORD,
+    ),
+    "receipt of a scheduled record": _record(
+        delays.DelayRecord(request_receipt_key("cancel", 255), _RECEIPT),
+        lambda key, value: (key, delays.decode_receipt(value)),
+        formats.DELAY_RECEIPT,
     ),
     "committed offset": _record(
         group_record.GroupRecord(group_record.OffsetCommitKey(group="g", topic="t", partition=3), _OFFSET),

@@ -21,6 +21,7 @@ from ottla.chaos.scenario import (
     ShareWorkload,
     SimulatorOptions,
     StorageWorkload,
+    TimerWorkload,
     TransactionWorkload,
     Workload,
 )
@@ -35,6 +36,10 @@ from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.messaging.conditional.key_scan import KeyScan
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.messaging.delays import cron_runs
+from ottla.cluster.messaging.delays.entry_locks import EntryLocks
+from ottla.cluster.messaging.delays.receipts import Receipts
+from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.partition import LogRead, Partition
@@ -108,6 +113,7 @@ BACKUP = ChaosScenario(
     storage=StorageWorkload(("compacted",)),
     simulator=SimulatorOptions(restores=1),
 )
+TIMERS = replace(QUIET, seconds=10, timers=TimerWorkload(3, 20))
 SEEDS_MAX = 12
 
 Bug = Callable[[pytest.MonkeyPatch], None]
@@ -344,6 +350,29 @@ def acknowledgements_wait_for_a_slow_retry_log(patch: pytest.MonkeyPatch) -> Non
         await original(*args)
 
     wrap(patch, RetryLog, "until_seen", until_seen)
+
+
+@found_by(TIMERS, "wrong-timer")
+def a_record_on_its_way_is_called_cancelled(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(DelayStateMachine, "may_be_sent", lambda *_: False)
+
+
+@found_by(TIMERS, "wrong-timer")
+def a_record_is_sent_while_its_cancellation_is_written(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(EntryLocks, "__contains__", lambda *_: False)
+
+
+@found_by(TIMERS, "wrong-timer")
+def a_repeated_request_is_carried_out_again(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Receipts, "get", lambda *_: None)
+
+
+@found_by(TIMERS, "wrong-timer")
+def a_run_is_its_own_successor(patch: pytest.MonkeyPatch) -> None:
+    def next_due_ms(original: Any, named: Any, last_ms: int, now_ms: int) -> int:
+        return last_ms if 0 < now_ms - last_ms < 300 else original(named, last_ms, now_ms)
+
+    wrap(patch, cron_runs, "next_due_ms", next_due_ms)
 
 
 @found_by(replace(QUIET, jobs=JobWorkload()), "wrong-job")

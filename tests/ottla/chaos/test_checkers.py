@@ -96,6 +96,7 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("effect-order", [*APP, HandlerOp(6.5, 4, 0, "ok"), AppFinished(40, ())]),
     ("app-check", [*GOOD, ViolationObserved(1, "app-check", "")]),
     ("wrong-read", [*GOOD, ViolationObserved(1, "wrong-read", "")]),
+    ("wrong-timer", [*GOOD, ViolationObserved(1, "wrong-timer", "")]),
     ("wrong-job", [*GOOD, ViolationObserved(1, "wrong-job", "")]),
     ("stalled-queue", [*GOOD, ViolationObserved(1, "stalled-queue", "")]),
     ("lost-update", [*GOOD, ViolationObserved(1, "lost-update", "")]),

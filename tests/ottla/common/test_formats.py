@@ -10,7 +10,7 @@ import pytest
 
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.records.group_record import OffsetCommitKey, decode_record, encode_key
-from ottla.cluster.messaging.delays.records import DelayValue, due_ms_of
+from ottla.cluster.messaging.delays.records import DelayValue, decode
 from ottla.common.formats import UnknownFormatError
 from ottla.retries.core import dead_letter_records, retry_log_records
 from ottla.simulator.cluster import SimCluster, until
@@ -20,7 +20,7 @@ from tests.simulation.brokers import create_topic
 
 READERS: dict[str, Callable[[], object]] = {
     "producer state version 9": lambda: ProducerStates.decode(msgspec.msgpack.encode((9, []))),
-    "delayed record version 9": lambda: due_ms_of(msgspec.msgpack.encode(DelayValue(0, UUID(int=0), 0, b"", 9))),
+    "delayed record version 9": lambda: decode(msgspec.msgpack.encode(DelayValue(0, UUID(int=0), 0, b"", 9))),
     "OffsetCommitValue version 9": lambda: decode_record(encode_key(OffsetCommitKey()), b"\x00\x09" + bytes(30)),
     "type 99": lambda: Coordinator.read(Mock(), b"\x00\x63", b"", Mock()),
     "retry log record version 9": lambda: retry_log_records.read([("ottla-retry-version", b"9")]),

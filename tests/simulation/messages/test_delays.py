@@ -160,13 +160,13 @@ def when_answered(death: Death, patch: pytest.MonkeyPatch) -> None:
 
 def when_said(death: Death, patch: pytest.MonkeyPatch) -> None:
     """Crash point: the delivery was appended to the delay log, but is not on any disk yet."""
-    done = PartitionDelivery._done
+    done = PartitionDelivery._mark_finished
 
-    def said(self: PartitionDelivery, sent: Any) -> None:
-        done(self, sent)
+    def said(self: PartitionDelivery, *sent: Any) -> None:
+        done(self, *sent)
         death.marks(self._context.publish._node_id)
 
-    patch.setattr(PartitionDelivery, "_done", said)
+    patch.setattr(PartitionDelivery, "_mark_finished", said)
 
 
 @pytest.mark.level("ci")

@@ -2,12 +2,13 @@
 
 from collections.abc import Collection
 from unittest.mock import AsyncMock, Mock
+from uuid import UUID
 
 import pytest
 
 from ottla.cluster.messaging.delays.partition_delivery import PartitionDelivery
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget
-from ottla.cluster.messaging.delays.state_machine import PendingDelivery
+from ottla.cluster.messaging.delays.state_machine import PendingDelivery, Stage, TopicDelays
 
 TARGET = DelayTarget("t", 0)
 
@@ -24,9 +25,10 @@ async def test_no_request_is_sent_before_it_was_searched_for(appended: int) -> N
     context = Mock()
     context.clock.wall_ms.return_value = 1_000_000
     context.earlier.find = AsyncMock(side_effect=find)
-    delivery = PartitionDelivery(Mock(), TARGET, context)
+    delivery, topic = PartitionDelivery(Mock(), TARGET, context), TopicDelays(UUID(int=1))
     delivery.waiting += (
-        PendingDelivery(str(DelayKey(TARGET, number)), 0, number, 1, known_until_ms=1) for number in range(12_000)
+        PendingDelivery(str(DelayKey(TARGET, number)), 0, number, number, topic, Stage.QUEUED, known_until_ms=1)
+        for number in range(12_000)
     )
     await delivery._find_earlier()
     next_send = list(delivery.waiting)[:1000]

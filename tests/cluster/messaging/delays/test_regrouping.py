@@ -36,7 +36,4 @@ def test_keys_move_to_their_current_partition_and_the_rest_stays() -> None:
 
 
 def test_a_batch_that_need_not_move_is_unchanged() -> None:
-    name, old = DelayKey(DelayTarget("t", 0), REQUEST), kept([None])
-    ((same, batch),) = regrouped(name, old, 3)
-    assert same is name
-    assert batch is old
+    assert regrouped(DelayKey(DelayTarget("t", 0), REQUEST), kept([None]), 3) == []

@@ -7,7 +7,7 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayTarget, DelayValue
-from ottla.cluster.messaging.delays.requests import FinishDelay, RepartitionDelay, StoreDelay
+from ottla.cluster.messaging.delays.requests import ApplyChange, FinishDelay, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import KNOWN_MS, MARK_RETRY_MS, DelayStateMachine
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
@@ -170,8 +170,8 @@ def test_a_batch_is_split_atomically() -> None:
     log = Log()
     log.take(1, 200)
     old, other = DelayKey(WHERE, 1), DelayKey(DelayTarget("t", 1), 1)
-    parts = [(name, DelayValue(200, TOPIC_ID, 2, b"")) for name in (old, other)]
-    step = RepartitionDelay(old, parts).decide(log.machine, PendingReply(1), NOW)
+    parts = [DelayRecord(str(name), DelayValue(200, TOPIC_ID, 2, b"")) for name in (old, other)]
+    step = ApplyChange(parts, log.machine.locks.take({str(old)})).decide(log.machine, PendingReply(1), NOW)
     assert not any(each.stands_alone for each in step.records)
     log.keep(step)
     assert set(log.machine.waiting) == set(log.again().waiting) == {str(old), str(other)}
@@ -186,3 +186,13 @@ def test_due_batches_carry_their_log_offsets() -> None:
     log.take(3, 100)
     for machine in (log.machine, log.again()):
         assert [each.offset for each in machine.due(200, MOST)] == [3, 1]
+
+
+def test_batches_that_are_removed_long_before_their_time_leave_no_memory_behind() -> None:
+    log = Log()
+    log.take(0, 100)
+    for request in range(1, 10_000):
+        log.take(request, 10**12)
+        log.deliver([str(DelayKey(WHERE, request))])
+    assert len(log.machine._by_time) < 2100
+    assert due(log.machine, 10**12) == [0]

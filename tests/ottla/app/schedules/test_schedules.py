@@ -7,8 +7,9 @@ import pytest
 
 from ottla import App, AppError, DeadLetter, Depends, Message, Retry
 from ottla.app.lifecycle import group_ownership
-from ottla.app.schedules.schedule import Cron, Interval, Schedule
+from ottla.app.schedules.schedule import Interval, Schedule
 from ottla.app.schedules.schedule_log import ScheduleLog
+from ottla.common.cron import Cron
 from ottla.common.durations import DurationError
 from ottla.records.record import Record
 from ottla.retries.ports import NewRecord

@@ -1,6 +1,6 @@
 """AdminService's methods for the data directory of this node."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from itertools import islice
 
 from msgspec.structs import replace
@@ -9,7 +9,6 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import map_in_pieces
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.handlers.admin.backups import may_see_stores
-from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.replication.partition import Partition
@@ -37,10 +36,8 @@ class GrpcLogDirs:
         authorizer: Authorizer,
         reached_share_limits: Callable[[], list[str]],
         share_troubles: ShareTroubles,
-        delays: DelayLeader,
         clock: Clock,
     ) -> None:
-        self._delays = delays
         self._clock = clock
         self._node_id = node_id
         self._log_dir = log_dir
@@ -74,21 +71,12 @@ class GrpcLogDirs:
             unreadable_logs=self._log_dir.repairs.unreadable_logs().values(),
             reached_share_limits=self._reached_share_limits(),
             share_warnings=await self._share_troubles.warnings(),
-            delayed=await self._delayed(topics) if any(topics) else None,
         )
 
     async def _expired_bytes(self, partition: Partition, retention: pb.Retention) -> int:
         log = partition.log
         config = replace(log.config, retention_ms=max(retention.ms, -1), retention_bytes=max(retention.bytes, -1))
         return await log.expired_bytes(config, self._clock.wall_ms(), partition.high_watermark)
-
-    async def _delayed(self, topics: Collection[str]) -> pb.DelayedRecordsList | None:
-        if (counts := await self._delays.count_waiting(topics)) is None:
-            return None
-        partitions = (
-            pb.DelayedRecords(topic=topic, partition=number, records=n) for (topic, number), n in counts.items()
-        )
-        return pb.DelayedRecordsList(partitions=partitions)
 
     async def Scrub(self, request: pb.ScrubRequest, _call: Call) -> pb.ScrubResponse:
         """Start a scrub of this node's logs, or describe it."""

@@ -15,7 +15,7 @@ from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.handlers import packing
 from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
 from ottla.cluster.messaging.delays.due_time import DueTime
-from ottla.cluster.messaging.delays.records import DelayTarget
+from ottla.cluster.messaging.delays.records import ANY_KEY, DelayTarget, key_bits_of
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishNotConfirmedError, PublishOrder
 from ottla.cluster.security.caller import Caller
@@ -56,6 +56,8 @@ class PartitionPublish(NamedTuple):
     """When to deliver the records; None for at once."""
     has_own_times: bool = False
     """Whether the client has set a timestamp in the request. Otherwise they are all from this node's clock."""
+    key_bits: int = ANY_KEY
+    """Of a delayed batch: see `key_bits_of`."""
 
 
 class GrpcPublish:
@@ -98,12 +100,12 @@ class GrpcPublish:
         self, caller: Caller, publish: PartitionPublish, max_wait_s: float, order: PublishOrder | None = None
     ) -> Outcome:
         """Begin to publish a request's batch for one partition."""
-        topic, partition, _, batch, partitions, due, _ = publish
+        topic, partition, _, batch, partitions, due, _, key_bits = publish
         max_wait_s = self.limit_wait(max_wait_s)
         if due is None:
             return self._handler.submit(caller, topic, partition, batch, max_wait_s, order)
         return self._delays.submit(
-            DelayTarget(topic, partition), DelayedRequest(batch, partitions, due), max_wait_s, order
+            DelayTarget(topic, partition), DelayedRequest(batch, partitions, due, key_bits), max_wait_s, order
         )
 
     def limit_wait(self, max_wait_s: float) -> float:
@@ -113,17 +115,18 @@ class GrpcPublish:
         return max_wait_s
 
     async def encode_batches(
-        self, caller: Caller, request: pb.PublishRequest, *, original: bool = False
+        self, caller: Caller, request: pb.PublishRequest, *, original: bool = False, due: DueTime | None = None
     ) -> list[PartitionPublish]:
         """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,
         InvalidRequestError and BatchTooLargeError; for delayed records also the errors of `DelayService.check`.
 
-        With `original`, the records go where they went before the topic gained partitions.
+        With `original`, the records go where they went before the topic gained partitions. `due` is for a request
+        that names no time itself.
         """
         check_publish(request)
         now_ms = self._now_wall_ms()
-        is_delayed = request.delay_ms or request.HasField("deliver_at")
-        due = due_of(request, self._delays.clock.wall_ms()) if is_delayed else None
+        if request.delay_ms or request.HasField("deliver_at"):
+            due = due_of(request, self._delays.clock.wall_ms())
         partitions = await self._handler.partitions(caller, request.topic, original=original, chosen=request.partition)
         if not is_large(request, len(request.records)):
             publishes = _packed(caller, request, partitions, now_ms, due)
@@ -200,7 +203,11 @@ def _packed(
 ) -> list[PartitionPublish]:
     packer = PublishPacker(caller, request.request_id or uuid4().hex, now_ms, due)
     packer.add(request, partitions)
-    return packer.build(0 if request.HasField("partition") else partitions)
+    publishes = packer.build(0 if request.HasField("partition") else partitions)
+    if due is None:
+        return publishes
+    keys = [packing.key_of(record) for record in request.records]
+    return [each._replace(key_bits=key_bits_of(keys[at] for at in each.positions)) for each in publishes]
 
 
 class PublishPacker:
@@ -264,7 +271,7 @@ def max_wait_of(time_left_s: float | None) -> float:
     return min(DEADLINE_FRACTION * time_left_s, WAIT_LIMIT_S)
 
 
-def due_of(request: pb.PublishRequest, now_wall_ms: int) -> DueTime | None:
+def due_of(request: pb.PublishRequest | pb.ScheduleRequest, now_wall_ms: int) -> DueTime | None:
     """Return the due time; None for immediate delivery. Raises InvalidRequestError."""
     if not request.HasField("deliver_at"):
         return DueTime.after(request.delay_ms, now_wall_ms)

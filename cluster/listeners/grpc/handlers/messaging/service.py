@@ -13,6 +13,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcP
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.listeners.grpc.handlers.messaging.read import GrpcRead
+from ottla.cluster.listeners.grpc.handlers.messaging.scheduled import GrpcScheduled
 from ottla.v1 import messaging_pb2 as pb
 
 
@@ -27,6 +28,7 @@ class GrpcMessaging:
         pull: GrpcPull,
         consume: GrpcConsume,
         read: GrpcRead,
+        scheduled: GrpcScheduled,
         unsent: SendBudget,
     ) -> None:
         self._unsent = unsent
@@ -36,6 +38,7 @@ class GrpcMessaging:
         self._pull = pull
         self._consume = consume
         self._read = read
+        self._scheduled = scheduled
 
     def Publish(self, request: pb.PublishRequest, call: Call) -> Coroutine[Any, Any, pb.PublishResponse]:
         """Publish the records of one request."""
@@ -92,3 +95,20 @@ class GrpcMessaging:
     async def Acknowledge(self, request: pb.AcknowledgeRequest, call: Call) -> pb.AcknowledgeResponse:
         """Process acknowledgements of pulled records."""
         return await self._pull.acknowledge(call.caller, request, call.time_remaining())
+
+    async def Schedule(self, request: pb.ScheduleRequest, call: Call) -> pb.ScheduleResponse:
+        """Store a record under a name until it is due."""
+        call.refuse_repeat_without_id(request.request_id)
+        return await self._scheduled.schedule(call.caller, request, call.time_remaining())
+
+    async def CancelScheduled(self, request: pb.CancelScheduledRequest, call: Call) -> pb.CancelScheduledResponse:
+        """Remove records that wait for their time."""
+        return await self._scheduled.cancel(call.caller, request, call.time_remaining())
+
+    async def ListScheduled(self, request: pb.ListScheduledRequest, call: Call) -> pb.ListScheduledResponse:
+        """Return a page of the records that wait for a topic."""
+        return await self._scheduled.list_page(call.caller, request, call.time_remaining())
+
+    async def CountScheduled(self, request: pb.CountScheduledRequest, call: Call) -> pb.CountScheduledResponse:
+        """Count the records that wait for topics."""
+        return await self._scheduled.count(call.caller, request, call.time_remaining())

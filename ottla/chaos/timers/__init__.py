@@ -1,0 +1,1 @@
+"""Clients that schedule, replace and cancel records, and the check of what appears."""

@@ -1,0 +1,50 @@
+"""Counts scheduled records for the commands that only mention them, and must work without that number."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ottla.client.admin import Admin
+from ottla.client.errors import ClientError
+from ottla.common.commands import command_line
+from ottla.common.wording import counted
+from ottla.v1.messaging_pb2 import ScheduledCount
+
+MAX_WAIT_S = 3.0
+
+
+class ScheduledCounts(NamedTuple):
+    """What waits for some topics."""
+
+    by_topic: dict[str, ScheduledCount] | None
+    """None if a coordinator has not answered, or a right is missing."""
+
+    def records(self, topic: str) -> int | None:
+        """Return how many wait for a topic; None if that is not known."""
+        return None if self.by_topic is None else self.by_topic.get(topic, ScheduledCount()).records
+
+    def sentences(self) -> list[str]:
+        """Say what waits; nothing if nothing does."""
+        if self.by_topic is None:
+            return ["The number of scheduled records is unknown at the moment."]
+        return [
+            f"{counted(count.records, 'scheduled record waits', 'scheduled records wait')} for {topic}"
+            f"{f', and {count.held} of them held back' if count.held else ''}: `{list_command(topic)}` shows which."
+            for topic, count in self.by_topic.items()
+        ]
+
+
+async def scheduled_counts(admin: Admin, topics: Sequence[str]) -> ScheduledCounts:
+    """Ask briefly what waits for some topics. Those that do not exist have nothing."""
+    if not topics:
+        return ScheduledCounts({})
+    try:
+        async with asyncio.timeout(MAX_WAIT_S):
+            return ScheduledCounts({count.topic: count for count in await admin.count_scheduled(topics)})
+    except ClientError, TimeoutError:
+        return ScheduledCounts(None)
+
+
+def list_command(topic: str) -> str:
+    """Return the command that lists what waits for a topic."""
+    return command_line("ottla scheduled list {}", topic)
