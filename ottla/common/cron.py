@@ -1,5 +1,6 @@
 """Cron expressions, for the schedules of handlers and for those that nodes keep."""
 
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import NamedTuple, Protocol
 from zoneinfo import ZoneInfo
@@ -61,14 +62,16 @@ class Cron(NamedTuple):
 
     def next(self, last: datetime) -> datetime:
         """Return the first due time after another one. Raises CronError if there is none."""
-        return self._first(CronSim(self.expression, last.astimezone(self.zone)))
+        times = CronSim(self.expression, last.astimezone(self.zone))
+        # In the hour that occurs twice, cronsim also returns the times of its first occurrence.
+        return self._first(time for time in times if time.timestamp() > last.timestamp())
 
     def latest(self, _last: datetime, now: datetime) -> datetime:
         """Return the last due time until now. Raises CronError if there is none."""
         after = now.replace(microsecond=0) + timedelta(seconds=1)
         return self._first(CronSim(self.expression, after.astimezone(self.zone), reverse=True))
 
-    def _first(self, times: CronSim) -> datetime:
+    def _first(self, times: Iterator[datetime]) -> datetime:
         if (first := next(times, None)) is None:
             raise CronError(f"cron({self.expression!r}) is never due: check its days and months")
         return first

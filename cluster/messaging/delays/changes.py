@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from ottla.cluster.messaging.delays.cron_runs import next_due_ms
 from ottla.cluster.messaging.delays.receipts import CANCELLED_BATCH, batch_receipt_key
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayValue, Outcome, Receipt
 from ottla.cluster.messaging.delays.regrouping import Part
@@ -46,7 +47,8 @@ def schedule(machine: DelayStateMachine, latest: StoredBatch | None, new: Part, 
         return Change([stored], receipt)
     is_same = (old.fingerprint, old.owner.principal) == (value.named.fingerprint, value.named.owner.principal)
     # A wrong clock may have put the next run far ahead, which sending the schedule again must repair.
-    if old.repeats and is_same and latest.value.due_ms <= max(value.due_ms, now_ms + SKEW_MAX_MS):
+    latest_now_ms = now_ms + SKEW_MAX_MS
+    if old.repeats and is_same and latest.value.due_ms <= next_due_ms(old, latest_now_ms, latest_now_ms):
         receipt = replace(receipt, outcome=Outcome.UNCHANGED, number=old.number, due_ms=latest.value.due_ms)
         if not latest.delivery.held_because:
             return Change([], receipt)
@@ -82,7 +84,7 @@ def cancel_batches(
 def cancel_record(machine: DelayStateMachine, batch: StoredBatch, index: int) -> Change:
     """Remove one record of a batch without a name."""
     delivery, _, value = batch
-    if index in value.cancelled or index >= value.records + len(value.cancelled):
+    if index in value.cancelled or index not in value.indexes:
         return Change([], Receipt())
     if machine.may_be_sent(delivery):
         return Change([], Receipt(outcome=Outcome.TOO_LATE, too_late=1))
@@ -93,7 +95,7 @@ def cancel_record(machine: DelayStateMachine, batch: StoredBatch, index: int) ->
 
 def prevent_repeats(delivery: PendingDelivery) -> list[DelayRecord]:
     """Return the receipt that keeps a repeated Publish from storing a batch again. Schedule has written its own."""
-    return [] if delivery.label else [DelayRecord(batch_receipt_key(delivery.name), CANCELLED_BATCH)]
+    return [] if delivery.label else [DelayRecord(batch_receipt_key(delivery.lock_key), CANCELLED_BATCH)]
 
 
 def _end_runs(batch: StoredBatch) -> list[DelayRecord]:

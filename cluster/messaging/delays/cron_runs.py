@@ -11,11 +11,23 @@ from ottla.records.stream import decode_batches
 from ottla.retries.core.expiry import expiry_at
 from ottla.storage.producers.request_ids import id_of
 
+MISSED_AFTER_MS = 5000
+"""A run gives way to a later one that has been due for this long. Moving it takes time, too."""
+
 
 def next_due_ms(named: NamedVersion, last_ms: int, now_ms: int) -> int:
     """Return when the run after `last_ms` is due. Of several that were missed, only the last is. Raises CronError."""
     last, now = (datetime.fromtimestamp(time_ms / 1000, UTC) for time_ms in (last_ms, now_ms))
     return round(next_run(Cron.of(named.cron, named.time_zone), last, now).timestamp() * 1000)
+
+
+def missed_until_ms(value: DelayValue, now_ms: int) -> int | None:
+    """Return the time of the last missed run, if later ones than this are missed. Raises CronError."""
+    if value.named is None or not value.named.repeats:
+        return None
+    if next_due_ms(value.named, value.due_ms, value.due_ms) >= now_ms - MISSED_AFTER_MS:
+        return None
+    return next_due_ms(value.named, value.due_ms, now_ms)
 
 
 def moved_to(due_ms: int, name: DelayKey, value: DelayValue) -> list[Part]:
@@ -25,7 +37,7 @@ def moved_to(due_ms: int, name: DelayKey, value: DelayValue) -> list[Part]:
     # The node has added the expiry as the last header.
     headers = (*record.headers[:-1], expiry_at(due_ms + value.named.ttl_ms)) if value.named.ttl_ms else record.headers
     run = record._replace(timestamp_ms=due_ms, headers=headers)
-    return [(name, with_records(replace(value, due_ms=due_ms), [run], name.request))]
+    return [(name, with_records(name, replace(value, due_ms=due_ms), {0: run}, name.request))]
 
 
 def successor(now_ms: int, name: DelayKey, value: DelayValue) -> list[Part]:

@@ -12,6 +12,7 @@ from ottla.cluster.messaging.delays.delivery_rules import DeliveryRules
 from ottla.cluster.messaging.delays.due_record_sender import DueRecordSender
 from ottla.cluster.messaging.delays.due_time import DueTime
 from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
+from ottla.cluster.messaging.delays.known_batches import FIND_BATCH, FindBatch, KnownBatches
 from ottla.cluster.messaging.delays.partition_delivery import CONCURRENT_SENDS_MAX, DeliveryContext, log
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.delays.reused_ids import ReusedIds
@@ -30,13 +31,17 @@ from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.clock import Clock
+from ottla.common.formats import LEVEL_9
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
+from ottla.records.batch import parse_header
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
+from ottla.storage.producers.request_ids import KEPT_MS
 
 PARTITIONS = 12
 """The fixed number of partitions of `__delayed_records`, enough to share the work among the nodes."""
@@ -76,13 +81,13 @@ class _DelayLeaderLocator:
     def __init__(self, admin: AdminService) -> None:
         self._admin = admin
 
-    async def find(self, request: DelayedBatches) -> int:
+    async def find(self, request: DelayedBatches | FindBatch) -> int:
         """Return the leader of the internal topic's partition, or -1 if there is none."""
         leader = _leader_in(self._admin.image, DelayTarget(request.topic, request.partition))
         assert leader is not None
         return leader
 
-    def describe(self, request: DelayedBatches) -> str:
+    def describe(self, request: DelayedBatches | FindBatch) -> str:
         """Name the target in a message."""
         return f"the leader of {DELAYS_TOPIC} for {request.topic}-{request.partition}"
 
@@ -104,6 +109,7 @@ class DelayService:
         self._leader = leader
         self._rounds = publish.rounds
         self._leaders = peers.register(STORE_DELAYED, leader, _DelayLeaderLocator(admin))
+        self._known = peers.register(FIND_BATCH, KnownBatches(leader), _DelayLeaderLocator(admin))
         self._reused_ids = ReusedIds(partitions, admin, peers)
         self.clock = clock
         earlier, slots = EarlierAppends(partitions, admin, peers), asyncio.Semaphore(CONCURRENT_SENDS_MAX)
@@ -123,6 +129,7 @@ class DelayService:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._leader.runtime.run_shards())
             tasks.create_task(self._sender.send_due_records())
+            tasks.create_task(self._sender.drop_deleted_topics())
             tasks.create_task(self._create_topic())
 
     def roles_changed(self, image: MetadataImage) -> None:
@@ -153,6 +160,14 @@ class DelayService:
                 f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {BATCH_BYTES_MAX}"
             )
         await self._rules.check_batch(topic, batch, due.wall_ms)
+
+    async def was_delayed(self, target: DelayTarget, batch: bytes, due_ms: int) -> bool:
+        """Return whether a batch whose time has passed repeats one that may be cancelled. Raises OttlaError."""
+        image = self._admin.image
+        is_recent = due_ms > self.clock.wall_ms() - KEPT_MS - SKEW_MAX_MS
+        if not is_recent or image.metadata_level < LEVEL_9 or DELAYS_TOPIC not in image.topics_by_name:
+            return False
+        return await self._known.call_target(FindBatch(*target, parse_header(batch).producer_id), ATTEMPT_S)
 
     def own_topic(self) -> TopicImage:
         """Return `__delayed_records`. If it does not exist, begin to create it, and raise a retriable error."""

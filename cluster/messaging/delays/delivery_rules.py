@@ -7,7 +7,6 @@ from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
-from ottla.common.cron import Cron
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import Operation
 from ottla.storage.validated_batches import may_take_long, validate_by_either_clock
@@ -39,9 +38,6 @@ class DeliveryRules:
         if named is not None and not self._authorizer.allows(named.owner, "Schedule", TOPIC, topic):
             return str(AuthorizationError.of_operation(named.owner, Operation.WRITE, TOPIC, topic))
         try:
-            if named is not None and named.repeats:
-                # This node may lack the time zone.
-                Cron.of(named.cron, named.time_zone)
             await self.check_batch(topic, value.batch, self._clock.wall_ms())
         except OttlaError as error:
             return str(error)

@@ -5,18 +5,23 @@ their request ids, so the topic's leader recognizes duplicates.
 """
 
 import asyncio
+from itertools import batched
+from uuid import UUID
 
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext, PartitionDelivery
 from ottla.cluster.messaging.delays.records import DelayKey
-from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery
+from ottla.cluster.messaging.delays.requests import FinishDelay
+from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery, Stage
 from ottla.common.concurrency import wait_for_event
+from ottla.kraft.metadata.image import MetadataImage
 from ottla.storage.work_steps import yield_to_loop
 
 DUE_PER_STEP = 1000
 """Due batches per iteration of the event loop: two or three milliseconds."""
 CHECK_INTERVAL_S = 1.0
 """The longest time between two checks, because the clock may be set in between."""
+DROP_INTERVAL_S = 60.0
 
 
 class DueRecordSender:
@@ -36,6 +41,18 @@ class DueRecordSender:
                 alarm.clear()
                 wait_s = await self._start_deliveries(tasks)
                 await wait_for_event(alarm, wait_s)
+
+    async def drop_deleted_topics(self) -> None:
+        """Run until cancelled. Nobody could cancel these records, and they would take their room until they are due."""
+        metadata_view = self._context.metadata_view
+        while True:
+            await asyncio.sleep(DROP_INTERVAL_S)
+            for shard in self._leader.runtime.shards():
+                topic_ids = shard.machine.topics.keys() if shard.is_loaded else ()
+                unknown = [topic_id for topic_id in topic_ids if metadata_view.image.topic(topic_id) is None]
+                # This node's metadata may be older than that of the node that accepted the records.
+                if unknown and await metadata_view.catch_up():
+                    await _drop_records(shard, unknown, metadata_view.image)
 
     async def _start_deliveries(self, tasks: asyncio.TaskGroup) -> float | None:
         """Start deliveries. Returns the seconds until the next check, or None to wait for the alarm."""
@@ -75,3 +92,16 @@ class DueRecordSender:
             await delivery.run_delivery()
         finally:
             del self._deliveries[key]
+
+
+async def _drop_records(
+    shard: CoordinatorShard[DelayStateMachine], topic_ids: list[UUID], image: MetadataImage
+) -> None:
+    if image.restore.key and not image.restore.is_complete:
+        return
+    deleted = {topic_id for topic_id in topic_ids if image.topic(topic_id) is None}
+    for portion in batched(list(shard.machine.waiting.values()), DUE_PER_STEP, strict=False):
+        gone = [each.name for each in portion if each.topic.topic_id in deleted and each.stage is not Stage.GONE]
+        if gone and shard.has_lease:
+            shard.submit_event(FinishDelay("deleted topics", gone))
+        await yield_to_loop()

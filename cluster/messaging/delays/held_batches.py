@@ -40,7 +40,8 @@ class HeldBatches:
 
     def add_batch(self, delivery: PendingDelivery, keys: Iterable[bytes | None], now_ms: int) -> None:
         """Hold a batch until the next round."""
-        if not self._batches:
+        # The pause begins at the end of a round, which new batches must not put off for ever.
+        if not self._batches or delivery.held_because:
             self._since_ms = now_ms
         self._batches.append(delivery)
         if len(self._key_hashes) < KEYS_MAX:

@@ -5,6 +5,7 @@ that a page may show. A page ends where the first coordinator has stopped, so th
 """
 
 import base64
+import math
 from collections.abc import Sequence
 from functools import partial
 from itertools import batched
@@ -13,13 +14,12 @@ import msgspec
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.messaging.delays.changes import StoredBatch
-from ottla.cluster.messaging.delays.records import PLACE_BITS, DelayValue, key_bits_of
+from ottla.cluster.messaging.delays.records import PLACE_BITS, DelayKey, DelayValue, key_bits_of
 from ottla.cluster.messaging.delays.regrouping import waiting_records
 from ottla.cluster.messaging.delays.schedule_messages import ListedRecord, ListPage, ListPosition, ScheduleReply
 from ottla.cluster.messaging.delays.scheduled_ids import RecordId, VersionId
 from ottla.cluster.messaging.delays.stored_batches import DelayShard, read_batch, work_on
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.records.batch import parse_header
 from ottla.records.record import Record
 
 RECORD_BYTES_MAX = 1 << 20
@@ -31,6 +31,7 @@ HEADER_BYTES = 16
 READ_BYTES_MAX = 1 << 20
 READ_BATCHES_MAX = 500
 """What a coordinator reads for one page, apart from a single larger batch."""
+SPARE_FACTOR, SPARE_RECORDS = 1.25, 10
 BATCHES_PER_STEP = 5000
 _AFTER_ITS_RECORDS = 1 << PLACE_BITS
 
@@ -77,7 +78,8 @@ async def _first_batches(
 
 
 def _rows(batch: StoredBatch, end: ListPosition, page: ListPage, value: DelayValue) -> list[ListedRecord]:
-    rows, name, named = list[ListedRecord](), batch.name, value.named
+    rows, named = list[ListedRecord](), value.named
+    name = batch.name if value.origin is None else DelayKey.parse(value.origin.name)
     for index, record in waiting_records(value).items():
         position = end._replace(record=index)
         if page.key not in (None, record.key) or (page.after is not None and position <= page.after):
@@ -85,7 +87,7 @@ def _rows(batch: StoredBatch, end: ListPosition, page: ListPage, value: DelayVal
         size = _size_of(record)
         shown, size = (record, ROW_BYTES + size) if size <= RECORD_BYTES_MAX else (None, ROW_BYTES)
         if named is None:
-            record_id = RecordId(page.shard, name.target.partition, name.request, parse_header(value.batch).crc, index)
+            record_id = RecordId(page.shard, name.target.partition, name.request, index)
             rows.append(ListedRecord(position, str(record_id), shown, size, batch.delivery.held_because))
         else:
             cron = (named.cron, named.time_zone) if named.repeats else ("", "")
@@ -100,6 +102,18 @@ def _rows(batch: StoredBatch, end: ListPosition, page: ListPage, value: DelayVal
 def _size_of(record: Record) -> int:
     headers = sum(HEADER_BYTES + len(key.encode()) + len(value or b"") for key, value in record.headers)
     return len(record.key or b"") + len(record.value or b"") + headers
+
+
+def page_shares(waiting: Sequence[int], max_records: int) -> dict[int, int]:
+    """Return how many records to ask of each coordinator that has any: somewhat more than its share of a page.
+
+    Reading is most of the work. If one coordinator has all the earliest records, the page is only shorter.
+    """
+    return {
+        shard: min(max_records, SPARE_RECORDS + math.ceil(SPARE_FACTOR * max_records * count / sum(waiting)))
+        for shard, count in enumerate(waiting)
+        if count
+    }
 
 
 def merge_pages(parts: Sequence[ScheduleReply], max_records: int) -> tuple[list[ListedRecord], ListPosition | None]:

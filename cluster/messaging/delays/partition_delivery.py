@@ -34,6 +34,7 @@ from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.clock import Clock
 from ottla.common.concurrency import wait_for_event
+from ottla.common.cron import CronError
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.image import TopicImage
@@ -53,8 +54,6 @@ SEARCH_IDS_MAX = 10_000
 """The maximum number of requests in one search."""
 MAX_WAIT_S = 2.0
 RETRY_S = 0.1
-MISSED_AFTER_MS = 5000
-"""A run of a schedule gives way to a later one that has been due for this long. Moving it takes time, too."""
 
 Rewrite = Callable[[DelayKey, DelayValue], list[Part]]
 
@@ -144,7 +143,10 @@ class PartitionDelivery:
             self._mark_finished([batch.delivery for batch in read if batch.value.topic_id == deleted_id])
             return True
         read = list(takewhile(lambda batch: batch.value.topic_id == topic.topic_id, read))
-        plans = await self._plan(read, topic)
+        plans, yield_budget = list[_Plan](), YieldBudget()
+        for batch in read:
+            plans.append(await self._plan(batch, topic))
+            await yield_budget.pause()
         # Only a batch that is not in its topic may get another id, or be called cancellable.
         unsure = [plan for plan in plans if (plan.refusal or plan.rewrite) and plan.batch.delivery.known_until_ms]
         if await self._search([plan.batch.delivery for plan in unsure]):
@@ -159,57 +161,52 @@ class PartitionDelivery:
         ready = await self._hold_back(plans)
         return await self._publish(ready, topic) or len(ready) < len(plans)
 
-    async def _plan(self, read: Sequence[StoredBatch], topic: TopicImage) -> list[_Plan]:
-        """Decide what each batch needs. Raises OttlaError."""
-        plans, yield_budget = list[_Plan](), YieldBudget()
-        for batch in read:
-            refusal = self._refused_by_leader.get(batch.delivery.name)
-            if refusal := refusal or await self._context.rules.find_refusal(topic.name, batch.value):
-                plans.append(_Plan(batch, refusal, regrouping.halves if self._may_split(batch) else None))
-            elif self._held.blocks_keys and self._is_partly_blocked(batch, await _ordered_keys(batch)):
-                plans.append(_Plan(batch, rewrite=partial(regrouping.by_blocked_keys, self._held.is_blocked)))
-            else:
-                plans.append(_Plan(batch, rewrite=await self._find_rewrite(batch, len(topic.partitions))))
-            await yield_budget.pause()
-        return plans
-
-    def _may_split(self, batch: StoredBatch) -> bool:
-        # The parts need their places, which version 1 lacks.
-        return batch.value.records > 1 and batch.value.version > 1 and self._context.leader.has_room
-
-    def _is_partly_blocked(self, batch: StoredBatch, keys: Sequence[bytes | None]) -> bool:
-        """Return whether a batch must be split, so that it does not block further keys."""
-        return len(set(map(self._held.is_blocked, keys))) > 1 and self._may_split(batch)
-
-    async def _find_rewrite(self, batch: StoredBatch, partitions: int) -> Rewrite | None:
-        """Return how a batch catches up with the time of its schedule, or with the partitions of its topic."""
+    async def _plan(self, batch: StoredBatch, topic: TopicImage) -> _Plan:
+        """Decide what a batch needs. Raises OttlaError."""
         delivery, _, value = batch
-        now_ms = self._context.clock.wall_ms()
-        if value.named is not None and value.named.repeats and value.due_ms < now_ms - MISSED_AFTER_MS:
-            following_ms = cron_runs.next_due_ms(value.named, value.due_ms, value.due_ms)
-            if following_ms < now_ms - MISSED_AFTER_MS:
-                return partial(cron_runs.moved_to, cron_runs.next_due_ms(value.named, value.due_ms, now_ms))
-        if value.partitions in (0, partitions) or delivery.known_until_ms:
-            return None
-        regroup = partial(regrouping.regrouped, partitions=partitions)
-        return regroup if await work_on(value, partial(regroup, batch.name)) else None
+        refusal = self._refused_by_leader.get(delivery.name) or await self._context.rules.find_refusal(
+            topic.name, value
+        )
+        try:
+            # This comes first, because the topic may refuse a run only for its old timestamp.
+            if (due_ms := cron_runs.missed_until_ms(value, self._context.clock.wall_ms())) is not None:
+                return _Plan(batch, refusal, partial(cron_runs.moved_to, due_ms))
+        except CronError as error:
+            # This node lacks the time zone.
+            return _Plan(batch, str(error))
+        # The parts need their places, which version 1 lacks.
+        may_split = value.records > 1 and value.version > 1 and self._context.leader.has_room
+        if refusal:
+            return _Plan(batch, refusal, regrouping.halves if may_split else None)
+        if self._held.blocks_keys and any(blocked := set(map(self._held.is_blocked, await _ordered_keys(batch)))):
+            # Otherwise it would block its other keys, too.
+            split = partial(regrouping.by_blocked_keys, self._held.is_blocked)
+            return _Plan(batch, BEHIND_ANOTHER, split if may_split and not all(blocked) else None)
+        partitions = len(topic.partitions)
+        may_move = value.partitions not in (0, partitions) and not delivery.known_until_ms
+        if may_move and await work_on(value, partial(regrouping.has_moved_keys, partitions, batch.name)):
+            return _Plan(batch, rewrite=partial(regrouping.regrouped, partitions))
+        return _Plan(batch)
 
     async def _hold_back(self, plans: Sequence[_Plan]) -> list[StoredBatch]:
-        """Set aside the refused batches and those that must follow them, and return those that may be sent now."""
-        ready, held, yield_budget = list[StoredBatch](), list[PendingDelivery](), YieldBudget()
+        """Set aside the refused batches, and return those that may be sent now.
+
+        A batch that only this call blocks is left to the next plan, together with the later ones of its keys.
+        """
+        ready, held, left_keys = list[StoredBatch](), list[PendingDelivery](), set[bytes | None]()
+        yield_budget = YieldBudget()
         for batch, refusal, _ in plans:
             delivery, keys = batch.delivery, await _ordered_keys(batch) if refusal or self._held.blocks_keys else []
-            if not refusal and self._is_partly_blocked(batch, keys):
-                # The next send begins by splitting it.
-                break
-            if refusal and not delivery.held_because:
-                self._log_warning("delayed records held back: see `ottla scheduled list`", refusal)
-            reason = refusal or (BEHIND_ANOTHER if any(map(self._held.is_blocked, keys)) else "")
-            self._shard.machine.set_held(delivery, reason)
-            if reason:
+            if not left_keys.isdisjoint(keys) or (not refusal and any(map(self._held.is_blocked, keys))):
+                left_keys.update(key for key in keys if key is not None)
+            elif refusal:
+                if refusal not in (delivery.held_because, BEHIND_ANOTHER):
+                    self._log_warning("delayed records held back: see `ottla scheduled list`", refusal)
                 self._held.add_batch(delivery, keys, self._context.clock.now_ms())
+                self._shard.machine.set_held(delivery, refusal)
                 held.append(delivery)
             else:
+                self._shard.machine.set_held(delivery, "")
                 ready.append(batch)
             await yield_budget.pause()
         self._remove(held)
@@ -338,7 +335,7 @@ class PartitionDelivery:
         batch = await read_batch(self._shard, delivery, self._context.leader.format_version)
         if batch is None or not batch.value.cancelled:
             return batch
-        return batch._replace(value=await work_on(batch.value, regrouping.without_cancelled))
+        return batch._replace(value=await work_on(batch.value, partial(regrouping.without_cancelled, batch.name)))
 
     async def _topic(self, value: DelayValue) -> TopicImage | None:
         """Return the topic, or None if it was deleted. Raises OttlaError when that is unknown."""

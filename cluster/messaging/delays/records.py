@@ -1,6 +1,6 @@
 """Records of `__delayed_records`: batches until they are appended to their topics, and receipts of requests. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from typing import NamedTuple, Self
 from uuid import UUID
@@ -76,6 +76,13 @@ class NamedVersion(msgspec.Struct, frozen=True, array_like=True):
         return bool(self.cron) and not self.is_last_run
 
 
+class Origin(msgspec.Struct, frozen=True, array_like=True):
+    """Where the records of a rewritten batch were first stored."""
+
+    name: str
+    indexes: tuple[int, ...]
+
+
 class DelayValue(msgspec.Struct, frozen=True, array_like=True):
     """A delayed batch as it is stored in the log. Version 1 ends with `version`."""
 
@@ -92,8 +99,14 @@ class DelayValue(msgspec.Struct, frozen=True, array_like=True):
     index of its first record there. None: its own offset.
     """
     cancelled: tuple[int, ...] = ()
-    """The indexes of records that must not be delivered. They stay in the batch, so that the others keep their ids."""
+    """The `indexes` of records that must not be delivered. They stay, so that a repeat equals the batch."""
     named: NamedVersion | None = None
+    origin: Origin | None = None
+
+    @property
+    def indexes(self) -> Sequence[int]:
+        """Of its records in the batch that was first stored, including the cancelled ones."""
+        return range(self.records + len(self.cancelled)) if self.origin is None else self.origin.indexes
 
     @property
     def repeats(self) -> bool:
@@ -107,9 +120,9 @@ class DelayValue(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _DelayHeader(msgspec.Struct, frozen=True, array_like=True):
-    """`version` keeps its place in all versions."""
+    """`due_ms` and `version` keep their places in all versions."""
 
-    due_ms: msgspec.Raw
+    due_ms: int
     topic_id: msgspec.Raw
     partitions: msgspec.Raw
     batch: msgspec.Raw

@@ -1,12 +1,14 @@
-"""Rewrites a stored batch that cannot be delivered as it is. Pure."""
+"""Rewrites a stored batch that cannot be delivered as it is. Pure.
 
-from collections.abc import Callable, Iterable, Sequence
-from hashlib import sha256
+Each part gets an id that no request has, because the text that is hashed for those begins with a digit. Its records
+remember where they were first stored, so they keep their order, and their ids in the list.
+"""
+
+from collections.abc import Callable, Hashable, Mapping
 
 from msgspec.structs import replace
 
-from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, key_bits_of
-from ottla.records.batch import parse_header
+from ottla.cluster.messaging.delays.records import PLACE_BITS, DelayKey, DelayTarget, DelayValue, Origin, key_bits_of
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
@@ -16,78 +18,79 @@ Part = tuple[DelayKey, DelayValue]
 
 
 def waiting_records(value: DelayValue) -> dict[int, Record]:
-    """Return the records that are not cancelled, by their indexes."""
-    cancelled = set(value.cancelled)
-    return {index: record for index, record in enumerate(decode_batches(value.batch)) if index not in cancelled}
+    """Return the records that are not cancelled, by their indexes in the batch that was first stored."""
+    cancelled, records = set(value.cancelled), zip(value.indexes, decode_batches(value.batch), strict=True)
+    return {index: record for index, record in records if index not in cancelled}
 
 
 def keys_of(value: DelayValue) -> list[bytes | None]:
     """Return the key of each record."""
-    return [record.key for record in decode_batches(value.batch)]
+    return [record.key for record in waiting_records(value).values()]
 
 
-def with_records(value: DelayValue, records: Iterable[Record], request: int) -> DelayValue:
-    """Return the value with another batch."""
-    builder, keys = BatchBuilder(), []
-    for record in records:
+def with_records(name: DelayKey, value: DelayValue, records: Mapping[int, Record], request: int) -> DelayValue:
+    """Return the value of the batch `name` with some of its `waiting_records`."""
+    builder = BatchBuilder()
+    for record in records.values():
         builder.append(record.timestamp_ms, record.key, record.value, record.headers)
-        keys.append(record.key)
-    batch = builder.build(producer_id=request, producer_epoch=0, base_sequence=0)
-    return replace(value, batch=batch, key_bits=key_bits_of(keys), cancelled=())
+    origin = Origin(str(name) if value.origin is None else value.origin.name, tuple(records))
+    return replace(
+        value,
+        batch=builder.build(producer_id=request, producer_epoch=0, base_sequence=0),
+        key_bits=key_bits_of(record.key for record in records.values()),
+        cancelled=(),
+        origin=origin if value.named is None else None,
+    )
 
 
-def without_cancelled(value: DelayValue) -> DelayValue:
+def without_cancelled(name: DelayKey, value: DelayValue) -> DelayValue:
     """Return the value with the batch that its topic gets."""
-    return with_records(value, waiting_records(value).values(), parse_header(value.batch).producer_id)
+    return with_records(name, value, waiting_records(value), name.request)
 
 
 def with_new_id(name: DelayKey, value: DelayValue) -> list[Part]:
-    """Return the batch with an id that no request has: the text that is hashed for those begins with a digit."""
-    request = id_of(f"reused {name.request} {sha256(value.batch).hexdigest()}")
-    return [(DelayKey(name.target, request), with_records(value, decode_batches(value.batch), request))]
+    """Return the batch with another id, because a later request has taken its own."""
+    return [_part(name, value, name.target, waiting_records(value))]
 
 
 def halves(name: DelayKey, value: DelayValue) -> list[Part]:
     """Split a batch that its topic refuses, so that the records which it accepts are not held back."""
-    records = list(decode_batches(value.batch))
-    middle = len(records) // 2
-    return _split(name, value, [(0, records[:middle]), (middle, records[middle:])])
+    indexes = list(waiting_records(value))
+    groups = _groups(value, lambda index, _: index < indexes[len(indexes) // 2])
+    return [_part(name, value, name.target, records) for records in groups.values()]
 
 
 def by_blocked_keys(is_blocked: Callable[[bytes | None], bool], name: DelayKey, value: DelayValue) -> list[Part]:
     """Split a batch into the records whose keys must wait, and the others."""
-    groups: dict[bool, list[Record]] = {}
-    for record in decode_batches(value.batch):
-        groups.setdefault(is_blocked(record.key), []).append(record)
-    return _split(name, value, [(0, records) for records in groups.values()])
+    groups = _groups(value, lambda _, record: is_blocked(record.key))
+    return [_part(name, value, name.target, records) for records in groups.values()]
 
 
-def _split(name: DelayKey, value: DelayValue, groups: Sequence[tuple[int, list[Record]]]) -> list[Part]:
-    """Return a batch with a new id for each group, which comes with its distance from the place of the whole."""
-    assert value.place is not None
-    parts = []
-    for number, (distance, records) in enumerate(groups):
-        if records:
-            request = id_of(f"part {name.request} {number}")
-            part = with_records(replace(value, place=value.place + distance), records, request)
-            parts.append((DelayKey(name.target, request), part))
-    return parts
+def has_moved_keys(partitions: int, name: DelayKey, value: DelayValue) -> bool:
+    """Return whether a key belongs in another partition, now that the topic has this many."""
+    return any(
+        key is not None and partition_for_key(key, partitions) != name.target.partition for key in keys_of(value)
+    )
 
 
-def regrouped(name: DelayKey, value: DelayValue, partitions: int) -> list[Part]:
-    """Split a batch after partitions were added to its topic, so that each key goes to its new partition.
-
-    Returns nothing if no record moves. Records without a key stay.
-    """
-    topic, old_partition = name.target
-    groups: dict[int, list[Record]] = {}
-    for record in decode_batches(value.batch):
-        new_partition = old_partition if record.key is None else partition_for_key(record.key, partitions)
-        groups.setdefault(new_partition, []).append(record)
-    if groups.keys() == {old_partition}:
-        return []
+def regrouped(partitions: int, name: DelayKey, value: DelayValue) -> list[Part]:
+    """Split a batch so that each key goes to its new partition. Records without a key stay."""
+    topic, old = name.target
+    groups = _groups(value, lambda _, record: old if record.key is None else partition_for_key(record.key, partitions))
     value = replace(value, partitions=partitions)
-    return [
-        (DelayKey(DelayTarget(topic, new_partition), name.request), with_records(value, records, name.request))
-        for new_partition, records in groups.items()
-    ]
+    return [_part(name, value, DelayTarget(topic, new), records) for new, records in groups.items()]
+
+
+def _groups[T: Hashable](value: DelayValue, group_of: Callable[[int, Record], T]) -> dict[T, dict[int, Record]]:
+    groups: dict[T, dict[int, Record]] = {}
+    for index, record in waiting_records(value).items():
+        groups.setdefault(group_of(index, record), {})[index] = record
+    return groups
+
+
+def _part(name: DelayKey, value: DelayValue, target: DelayTarget, records: Mapping[int, Record]) -> Part:
+    # The batches of one request have the same id in all partitions, and their parts may meet in one.
+    first, offset = min(records), (value.place or 0) >> PLACE_BITS
+    request = id_of(f"part {name} {offset} {first}")
+    value = replace(value, place=offset << PLACE_BITS | first)
+    return DelayKey(target, request), with_records(name, value, records, request)

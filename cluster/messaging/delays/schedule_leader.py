@@ -72,6 +72,10 @@ class ScheduleLeader:
         self, shard: DelayShard, receipt_key: str, keys: set[str], decide: Callable[[], Awaitable[Change]]
     ) -> Receipt:
         """Decide under the locks of some keys, and commit the result, unless the request has been answered before."""
+        if self._leader.format_version == 1:
+            raise CoordinatorNotAvailableError(
+                f"the leader of {shard.partition.name} has not yet seen metadata level 9"
+            )
         async with locked(shard, {receipt_key, *keys}) as lock:
             receipt = shard.require_loaded().receipts.get(receipt_key)
             if receipt is None:
@@ -117,11 +121,9 @@ class ScheduleLeader:
         return changes.cancel_batches(shard.machine, [batch.delivery for batch in read], read, Receipt())
 
     async def _cancel_record(self, shard: DelayShard, request: m.CancelRecord) -> Change:
-        delivery = shard.machine.waiting.get(request.name)
+        delivery = shard.machine.find_record(request.name, request.index)
         batch = None if delivery is None else await read_batch(shard, delivery, self._leader.format_version)
-        if batch is None or batch.value.named is not None or batch.value.topic_id != request.topic_id:
-            return Change([], Receipt())
-        if parse_header(batch.value.batch).crc != request.crc:
+        if batch is None or batch.value.topic_id != request.topic_id:
             return Change([], Receipt())
         return changes.cancel_record(shard.machine, batch, request.index)
 

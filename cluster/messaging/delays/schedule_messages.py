@@ -43,8 +43,6 @@ class CancelRecord(_Request, frozen=True):
     topic_id: UUID
     name: str
     index: int
-    crc: int
-    """Of the batch. Its name stays when other records take their places in it, after partitions were added."""
 
 
 class CancelTopic(_Request, frozen=True):

@@ -21,7 +21,7 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.messaging.delays import schedule_messages as m
 from ottla.cluster.messaging.delays.delay_service import DelayService
 from ottla.cluster.messaging.delays.due_time import DueTime
-from ottla.cluster.messaging.delays.listing import merge_pages
+from ottla.cluster.messaging.delays.listing import merge_pages, page_shares
 from ottla.cluster.messaging.delays.records import (
     DelayKey,
     DelayTarget,
@@ -125,7 +125,7 @@ class ScheduleService:
             cancel = m.CancelName(partition_for(label := label_of(topic_id, name), shards), request, label, number)
         elif what.shard < shards:
             name = str(DelayKey(DelayTarget(topic, what.partition), what.request))
-            cancel = m.CancelRecord(what.shard, request, topic_id, name, what.record, what.crc)
+            cancel = m.CancelRecord(what.shard, request, topic_id, name, what.record)
         else:
             return Receipt()
         receipt = (await self._coordinators.call_target(cancel, max_wait_s)).receipt
@@ -168,10 +168,16 @@ class ScheduleService:
     ) -> tuple[list[m.ListedRecord], m.ListPosition | None]:
         """Return the first records after a position, and where the next page begins if there may be one."""
         topic_id, shards = await self._topic_id(topic), await self._existing_shards()
-        label = name and label_of(topic_id, name)
-        page = m.ListPage(0, topic_id, key, label, after, max_records)
-        asked = [partition_for(label, shards)] if label and shards else range(shards)
-        return merge_pages(await self._ask_all([replace(page, shard=each) for each in asked], max_wait_s), max_records)
+        page = m.ListPage(0, topic_id, key, name and label_of(topic_id, name), after, max_records)
+        if name or key is not None:
+            asked = [partition_for(page.label, shards)] if name and shards else range(shards)
+            sizes = dict.fromkeys(asked, max_records)
+        else:
+            replies = await self._ask_all([m.CountRecords(shard, [topic_id]) for shard in range(shards)], max_wait_s)
+            waiting = [sum(sum(count.by_partition.values()) for count in reply.counts) for reply in replies]
+            sizes = page_shares(waiting, max_records)
+        pages = [replace(page, shard=shard, max_records=size) for shard, size in sizes.items()]
+        return merge_pages(await self._ask_all(pages, max_wait_s), max_records)
 
     async def count(self, topics: Sequence[str], max_wait_s: float) -> dict[str, TopicTotal]:
         """Return what waits for some topics, or for all. Those without records, or unknown ones, are left out."""

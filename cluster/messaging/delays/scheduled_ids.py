@@ -6,7 +6,7 @@ from typing import NamedTuple
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 _VERSION = re.compile(r"([0-9a-f]{16})/(.+)", re.DOTALL)
-_RECORD = re.compile(r"([0-9]{1,5})-([0-9]{1,9})-([0-9a-f]{16})-([0-9a-f]{8})-([0-9]{1,7})")
+_RECORD = re.compile(r"([0-9]{1,5})-([0-9]{1,9})-([0-9a-f]{16})-([0-9]{1,7})")
 
 
 class VersionId(NamedTuple):
@@ -20,17 +20,16 @@ class VersionId(NamedTuple):
 
 
 class RecordId(NamedTuple):
-    """A record that was published with a delay."""
+    """A record that was published with a delay, by the batch in which it was first stored."""
 
     shard: int
     partition: int
     request: int
-    crc: int
     record: int
     """Its index in the batch."""
 
     def __str__(self) -> str:
-        return f"{self.shard}-{self.partition}-{self.request:016x}-{self.crc:08x}-{self.record}"
+        return f"{self.shard}-{self.partition}-{self.request:016x}-{self.record}"
 
 
 def parse_id(text: str) -> VersionId | RecordId:
@@ -38,5 +37,5 @@ def parse_id(text: str) -> VersionId | RecordId:
     if match := _VERSION.fullmatch(text):
         return VersionId(int(match[1], 16), match[2])
     if match := _RECORD.fullmatch(text):
-        return RecordId(int(match[1]), int(match[2]), int(match[3], 16), int(match[4], 16), int(match[5]))
+        return RecordId(int(match[1]), int(match[2]), int(match[3], 16), int(match[4]))
     raise InvalidRequestError(f"{text[:300]!r} is no id of a scheduled record: copy one from the list, or use a name")

@@ -5,7 +5,6 @@ topic: each batch carries its request id, which the topic's own log recognizes
 (docs/design/messaging.md#delayed-records).
 """
 
-import heapq
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -18,6 +17,7 @@ import msgspec
 
 from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.messaging.delays.due_order import DueOrder
 from ottla.cluster.messaging.delays.entry_locks import EntryLocks
 from ottla.cluster.messaging.delays.receipts import RECEIPTS_KEY, Receipts
 from ottla.cluster.messaging.delays.records import (
@@ -26,6 +26,7 @@ from ottla.cluster.messaging.delays.records import (
     DelayKey,
     DelayRecord,
     DelayValue,
+    Origin,
     Receipt,
     decode,
     decode_receipt,
@@ -72,7 +73,7 @@ class Stage(Enum):
     GONE = auto()
 
 
-class PendingDelivery(msgspec.Struct, gc=False):
+class PendingDelivery(msgspec.Struct, gc=False, eq=False):
     """A batch that is not delivered yet. See `DelayValue` for the fields that it has, too."""
 
     name: str
@@ -87,6 +88,7 @@ class PendingDelivery(msgspec.Struct, gc=False):
     label: str = ""
     """See `label_of`. It is empty without a name."""
     repeats: bool = False
+    origin: Origin | None = None
     known_until_ms: int = 0
     """0 if it was not sent yet. Otherwise it may already be in its partition and must not go to another one; until this
     time the partition's log recognizes its request id.
@@ -95,8 +97,8 @@ class PendingDelivery(msgspec.Struct, gc=False):
 
     @property
     def lock_key(self) -> str:
-        """Whoever changes it must have the lock of this key."""
-        return self.label or self.name
+        """Whoever changes it must have the lock of this key. A name's versions share it, as do a batch's parts."""
+        return self.label or (self.name if self.origin is None else self.origin.name)
 
 
 class DelayStateMachine:
@@ -110,8 +112,9 @@ class DelayStateMachine:
         self.uncommitted: dict[str, list[bytes]] = {}
         """By name: the batches of requests in progress. A later one replaces an earlier one, so they must be equal."""
         self._alarm = alarm
-        self._by_time: list[tuple[int, int, int, PendingDelivery]] = []
-        self._by_label: dict[str, tuple[PendingDelivery, ...]] = {}
+        self._by_time = DueOrder[PendingDelivery](lambda delivery: delivery.stage is not Stage.GONE)
+        self._by_lock_key: dict[str, list[PendingDelivery]] = {}
+        """The batches whose lock key is not their name."""
         self._next_offset = -1
         # An earlier coordinator may have sent its batches that are due by this time, which allows for a difference
         # between their clocks.
@@ -121,7 +124,13 @@ class DelayStateMachine:
 
     def versions_of(self, label: str) -> list[PendingDelivery]:
         """Return what waits under a name, the latest last. Earlier ones were replaced too late."""
-        return sorted(self._by_label.get(label, ()), key=lambda delivery: delivery.place)
+        return sorted(self._by_lock_key.get(label, ()), key=lambda delivery: delivery.place)
+
+    def find_record(self, name: str, index: int) -> PendingDelivery | None:
+        """Return the batch that may have a record which was first stored in the batch `name`."""
+        parts = (part for part in self._by_lock_key.get(name, ()) if part.origin and index in part.origin.indexes)
+        whole = self.waiting.get(name)
+        return next(parts, whole if whole is not None and whole.lock_key == name else None)
 
     def may_be_sent(self, delivery: PendingDelivery) -> bool:
         """Return whether a batch may be in its topic, or on its way there."""
@@ -133,15 +142,15 @@ class DelayStateMachine:
     @property
     def first_due_ms(self) -> int | None:
         """Return when the next batch is due, since the Unix epoch, or None if nothing waits."""
-        return self._by_time[0][0] if self._by_time else None
+        return self._by_time.first_due_ms
 
     def due(self, wall_ms: int, max_batches: int) -> list[PendingDelivery]:
         """Return the due batches that were not returned before, ordered by time, then by arrival."""
         due: list[PendingDelivery] = []
         looked_at = 0
-        while self._by_time and self._by_time[0][0] <= wall_ms and looked_at < max_batches:
+        while (first_ms := self.first_due_ms) is not None and first_ms <= wall_ms and looked_at < max_batches:
             looked_at += 1
-            delivery = heapq.heappop(self._by_time)[-1]
+            delivery = self._by_time.pop_first()
             if delivery.stage in (Stage.INHERITED, Stage.STORED):
                 if self.may_be_sent(delivery):
                     delivery.known_until_ms = delivery.due_ms + KNOWN_MS
@@ -189,7 +198,7 @@ class DelayStateMachine:
     def read_all(self) -> Iterator[None]:
         """Sort the loaded batches by time."""
         for number, delivery in enumerate(self.waiting.values(), 1):
-            heapq.heappush(self._by_time, (delivery.due_ms, delivery.place, delivery.offset, delivery))
+            self._await_time(delivery)
             if number % READ_PER_STEP == 0:
                 yield
 
@@ -205,13 +214,13 @@ class DelayStateMachine:
             if isinstance(value, Receipt) or name.startswith(RECEIPT_PREFIX):
                 self.receipts.apply(name, value if isinstance(value, Receipt) else None)
             elif delivery := self._apply(name, value, offset, Stage.STORED):
-                heapq.heappush(self._by_time, (delivery.due_ms, delivery.place, offset, delivery))
-                if self._by_time[0][-1] is delivery:
+                first_ms = self.first_due_ms
+                self._await_time(delivery)
+                if first_ms is None or delivery.due_ms < first_ms:
                     self._alarm.set()
-        # A name that is replaced again and again must not fill the heap until its versions would have been due.
-        if len(self._by_time) > 2 * len(self.waiting) + READ_PER_STEP:
-            self._by_time = [entry for entry in self._by_time if entry[-1].stage is not Stage.GONE]
-            heapq.heapify(self._by_time)
+
+    def _await_time(self, delivery: PendingDelivery) -> None:
+        self._by_time.push_entry((delivery.due_ms, delivery.place, delivery.offset, delivery), len(self.waiting))
 
     def _apply(self, name: str, value: DelayValue | None, offset: int, stage: Stage) -> PendingDelivery | None:
         """Apply a batch's record. Returns the batch if it has a new place in the order of time."""
@@ -228,12 +237,13 @@ class DelayStateMachine:
         topic = self.topics.get(value.topic_id) or self.topics.setdefault(value.topic_id, TopicDelays(value.topic_id))
         place = offset << PLACE_BITS if value.place is None else value.place
         delivery = self.waiting[name] = PendingDelivery(name, value.due_ms, offset, place, topic, stage)
-        delivery.key_bits, delivery.repeats = value.key_bits, value.repeats
+        delivery.key_bits, delivery.repeats, delivery.origin = value.key_bits, value.repeats, value.origin
         topic.batches += 1
         self._count(delivery, value.records)
         if value.named is not None:
-            label = delivery.label = label_of(value.topic_id, value.named.name)
-            self._by_label[label] = (*self._by_label.get(label, ()), delivery)
+            delivery.label = label_of(value.topic_id, value.named.name)
+        if delivery.lock_key != name:
+            self._by_lock_key.setdefault(delivery.lock_key, []).append(delivery)
         return delivery
 
     def _forget(self, delivery: PendingDelivery) -> None:
@@ -243,8 +253,10 @@ class DelayStateMachine:
         delivery.topic.batches -= 1
         if not delivery.topic.batches:
             del self.topics[delivery.topic.topic_id]
-        if others := tuple(each for each in self._by_label.pop(delivery.label, ()) if each is not delivery):
-            self._by_label[delivery.label] = others
+        if (key := delivery.lock_key) != delivery.name:
+            self._by_lock_key[key].remove(delivery)
+            if not self._by_lock_key[key]:
+                del self._by_lock_key[key]
 
     @staticmethod
     def _count(delivery: PendingDelivery, more: int) -> None:

@@ -19,11 +19,15 @@ DelayShard = CoordinatorShard[DelayStateMachine]
 
 
 async def read_batch(shard: DelayShard, delivery: PendingDelivery, version: int) -> StoredBatch | None:
-    """Return a batch in the format of `version`; None if it no longer waits. Raises the log's errors."""
+    """Return a batch in the format of `version` or a later one; None if it no longer waits. Raises the log's errors."""
     while delivery.stage is not Stage.GONE:
         offset = delivery.offset
         if (encoded := await shard.read_value_at(offset)) is not None:
-            return StoredBatch(delivery, offset, replace(decode(encoded), version=version, place=delivery.place))
+            value = decode(encoded)
+            # This node's metadata may be older than the log.
+            return StoredBatch(
+                delivery, offset, replace(value, version=max(version, value.version), place=delivery.place)
+            )
         if offset == delivery.offset:
             # Compaction removes only what a later record has replaced.
             break

@@ -330,6 +330,7 @@ _ORIGIN = dead_letter_records.RecordOrigin("t", 3, 5, NOW_MS, "g", str(TOPIC_ID)
 _REASON = dead_letter_records.FailureReason("Error", "message", "trace", 2)
 _DELAYED = str(delays.DelayKey(delays.DelayTarget("t", 3), 255)), delays.DelayValue(NOW_MS, TOPIC_ID, 4, b"batch")
 _NAMED = delays.NamedVersion("n", 1, Caller("User:a", "h", "c", "GRPC"), b"f", "0 6 * * *", "UTC", 2, is_last_run=True)
+_PART = delays.Origin("t/1/00000000000000fe", (7, 8))
 _RECEIPT = delays.Receipt(1, b"f", delays.Outcome.TOO_LATE, 2, 3, 4, NOW_MS, 5, has_ended_schedule=True)
 _OFFSET = group_record.OffsetCommitValue(offset=5, leader_epoch=2, metadata="m", commit_timestamp=1, topic_id=TOPIC_ID)
 _SHARE = shares.ShareSnapshot(1, 2, 3, 4, 5, 6, [shares.StateBatch(4, 7, shares.DeliveryState.ARCHIVED, 2)], [(3, 4)])
@@ -362,7 +363,7 @@ SAMPLES = {
         formats.DELAYED_RECORD,
     ),
     "scheduled record": _record(
-        delays.DelayRecord(_DELAYED[0], delays.DelayValue(NOW_MS, TOPIC_ID, 4, b"batch", 2, 5, 6, (7,), _NAMED)),
+        delays.DelayRecord(_DELAYED[0], delays.DelayValue(NOW_MS, TOPIC_ID, 4, b"batch", 2, 5, 6, (7,), _NAMED, _PART)),
         lambda _key, value: delays.decode(value),
         formats.DELAYED_RECORD,
     ),

@@ -368,11 +368,11 @@ def a_repeated_request_is_carried_out_again(patch: pytest.MonkeyPatch) -> None:
 
 
 @found_by(TIMERS, "wrong-timer")
-def a_run_is_its_own_successor(patch: pytest.MonkeyPatch) -> None:
-    def next_due_ms(original: Any, named: Any, last_ms: int, now_ms: int) -> int:
-        return last_ms if 0 < now_ms - last_ms < 300 else original(named, last_ms, now_ms)
+def a_run_repeats_its_predecessor(patch: pytest.MonkeyPatch) -> None:
+    def moved_to(original: Any, due_ms: int, *batch: Any) -> Any:
+        return [(name, replace(value, due_ms=due_ms)) for name, value in original(due_ms - due_ms % 60_000, *batch)]
 
-    wrap(patch, cron_runs, "next_due_ms", next_due_ms)
+    wrap(patch, cron_runs, "moved_to", moved_to)
 
 
 @found_by(replace(QUIET, jobs=JobWorkload()), "wrong-job")

@@ -408,4 +408,83 @@ async def test_invalid_requests_name_their_mistake() -> None:
         ):
             with pytest.raises(BrokerError, match=message):
                 await call
-        assert (await s.admin.cancel_scheduled(TOPIC, id_=f"99-0-{16 * 'f'}-{8 * 'f'}-0")).outcome == NOTHING
+        assert (await s.admin.cancel_scheduled(TOPIC, id_=f"99-0-{16 * 'f'}-0")).outcome == NOTHING
+
+
+async def test_a_cancelled_request_stays_cancelled_when_it_is_repeated_after_its_time() -> None:
+    async with schedules() as s:
+        request = pb.PublishRequest(topic=TOPIC, records=[Record(value_text="cancelled")], request_id="a")
+        request.deliver_at.FromMilliseconds(s.cluster.wall_ms() + 10_000)
+        await publish_once(s.cluster.brokers()[0], request)
+        await s.admin.cancel_scheduled(TOPIC, all_=True)
+        await asyncio.sleep(15)
+        await publish_once(s.cluster.brokers()[0], request)
+        request.request_id, request.records[0].value_text = "b", "new"
+        assert (await publish_once(s.cluster.brokers()[0], request)).records[0].offset == 0
+
+
+async def test_the_batches_of_one_request_do_not_replace_each_other_when_their_keys_move() -> None:
+    async with schedules(partitions=2) as s:
+        await s.publish(*((f"k{n}", f"v{n}") for n in range(200)), delay_ms=10_000)
+        await s.admin.create_partitions(TOPIC, 3, move_keys=True)
+        await s.until_nothing_waits()
+        assert sorted(s.values) == sorted(f"v{n}" for n in range(200))
+
+
+@pytest.mark.parametrize("early_ms", [1, 3, 6, 10])
+async def test_a_cancellation_while_keys_move_leaves_the_other_records(early_ms: int) -> None:
+    stays, moves = (next(key for key in "abcdef" if partition_for_key(key.encode(), 2) == n) for n in (0, 1))
+    async with schedules() as s:
+        await s.publish((stays, "stays"), (moves, "moves"), delay_ms=10_000)
+        await s.admin.create_partitions(TOPIC, 2, move_keys=True)
+        _, moving = await s.listed()
+        await asyncio.sleep((moving.deliver_at.ToMilliseconds() - s.cluster.wall_ms() - early_ms) / 1000)
+        answer = await s.admin.cancel_scheduled(TOPIC, id_=moving.id)
+        await s.until_nothing_waits()
+        assert s.values == (["stays"] if answer.outcome == CANCELLED else ["stays", "moves"])
+
+
+async def test_a_schedule_outlives_an_outage_in_which_its_timestamp_becomes_too_old() -> None:
+    async with schedules() as s:
+        await s.admin.alter_topic_configs(TOPIC, set_={"message.timestamp.before.max.ms": "600000"})
+        await s.admin.schedule(TOPIC, "tick", b"run", cron=EVERY_TEN_SECONDS)
+        await s.cluster.cut_power(*s.cluster.ids)
+        await asyncio.sleep(3600)
+        s.cluster.start_all()
+        await until(lambda: s.cluster.is_whole() and len(s.values) == 2, 60, "two runs")
+
+
+async def test_held_records_keep_their_ids_and_can_be_cancelled_after_a_split_and_a_failover() -> None:
+    async with schedules() as s:
+        await s.publish(("a", "a1"), ("b", 5000 * "x"), ("b", "b2"), ("b", "b3"), delay_ms=5000)
+        _, *held = [each.id for each in await s.listed()]
+        await s.admin.alter_topic_configs(TOPIC, set_={"max.message.bytes": "1000"})
+        await s.until_values("a1")
+        await s.fail_over()
+        await until(lambda: sum(topic.held for topic in s.machine.topics.values()) == 3, 30, "three held records")
+        assert [each.id for each in await s.listed()] == held
+        for record_id in (held[1], held[0]):
+            assert (await s.admin.cancel_scheduled(TOPIC, id_=record_id)).outcome == CANCELLED
+        await s.until_values("a1", "b3")
+
+
+async def test_a_coordinator_that_has_not_seen_level_9_forgets_no_cancellation(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with schedules() as s:
+        await s.publish(("a", "kept"), ("b", "cancelled"), ("c", "kept, too"), delay_ms=100_000)
+        _, second, third = await s.listed()
+        await s.admin.cancel_scheduled(TOPIC, id_=second.id)
+        monkeypatch.setattr(delay_leader.DelayLeader, "format_version", 1)
+        with pytest.raises(OttlaError, match="has not yet seen metadata level 9"):
+            await s.handler.cancel(ANYBODY, pb.CancelScheduledRequest(topic=TOPIC, id=third.id), 1)
+        await s.until_nothing_waits()
+        assert s.values == ["kept", "kept, too"]
+
+
+async def test_the_records_of_a_deleted_topic_give_up_their_room() -> None:
+    async with schedules() as s:
+        await s.admin.create_topic("other")
+        for topic in (TOPIC, "other"):
+            await s.admin.schedule(topic, "n", b"", delay="300d")
+        await s.admin.delete_topic("other")
+        await until(lambda: len(s.machine.waiting) == 1, 70, "one record")
+        assert len(await s.listed()) == 1

@@ -3,7 +3,7 @@
 from uuid import UUID
 
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue
-from ottla.cluster.messaging.delays.regrouping import regrouped
+from ottla.cluster.messaging.delays.regrouping import has_moved_keys, regrouped
 from ottla.records.batch import parse_header
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder
@@ -22,12 +22,12 @@ def kept(keys: list[bytes | None]) -> DelayValue:
 
 
 def test_keys_move_to_their_current_partition_and_the_rest_stays() -> None:
-    parts = regrouped(DelayKey(DelayTarget("t", 0), REQUEST), kept(KEYS), 3)
+    parts = regrouped(3, DelayKey(DelayTarget("t", 0), REQUEST), kept(KEYS))
     found = []
     for name, part in parts:
-        assert (part.due_ms, part.partitions, name.request) == (100, 3, REQUEST)
+        assert (part.due_ms, part.partitions) == (100, 3)
         header = parse_header(part.batch)
-        assert (header.producer_id, header.base_sequence) == (REQUEST, 0)
+        assert (header.producer_id, header.base_sequence) == (name.request, 0)
         for record in decode_batches(part.batch):
             wanted = 0 if record.key is None else partition_for_key(record.key, 3)
             assert name.target == ("t", wanted)
@@ -36,4 +36,4 @@ def test_keys_move_to_their_current_partition_and_the_rest_stays() -> None:
 
 
 def test_a_batch_that_need_not_move_is_unchanged() -> None:
-    assert regrouped(DelayKey(DelayTarget("t", 0), REQUEST), kept([None]), 3) == []
+    assert not has_moved_keys(3, DelayKey(DelayTarget("t", 0), REQUEST), kept([None]))

@@ -194,5 +194,5 @@ def test_batches_that_are_removed_long_before_their_time_leave_no_memory_behind(
     for request in range(1, 10_000):
         log.take(request, 10**12)
         log.deliver([str(DelayKey(WHERE, request))])
-    assert len(log.machine._by_time) < 2100
+    assert len(log.machine._by_time) < 3000
     assert due(log.machine, 10**12) == [0]

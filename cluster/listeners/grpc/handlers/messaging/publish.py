@@ -132,12 +132,22 @@ class GrpcPublish:
             publishes = _packed(caller, request, partitions, now_ms, due)
         else:
             publishes = await run_in_cpu_thread(_packed, caller, request, partitions, now_ms, due)
+        if due is None and request.request_id and request.HasField("deliver_at"):
+            due = await self._earlier_due(publishes, 1000 * request.deliver_at.seconds)
+            publishes = [publish._replace(due=due) for publish in publishes]
         for publish in publishes:
             if due is None:
                 await self._handler.check_size(publish.topic, publish.batch)
             else:
                 await self._delays.check(publish.topic, publish.batch, due)
         return publishes
+
+    async def _earlier_due(self, publishes: Sequence[PartitionPublish], due_ms: int) -> DueTime | None:
+        """Return a time that has passed, if the request repeats one that was delayed and so may have been cancelled."""
+        for publish in publishes:
+            if await self._delays.was_delayed(DelayTarget(publish.topic, publish.partition), publish.batch, due_ms):
+                return DueTime(self._delays.clock.wall_ms())
+        return None
 
     def answer(
         self, publishes: Sequence[PartitionPublish], offsets: Sequence[int], began_ns: int, method: str = "Publish"
