@@ -32,6 +32,8 @@ COMMANDS = {
     "ottla chaos run failover": "ottla chaos run failover",
     # The cluster and its nodes.
     "ottla cluster check": "ottla cluster check",
+    "ottla scheduled list {}": "ottla scheduled list orders",
+    "ottla scheduled list": "ottla scheduled list orders",
     "ottla local start {}": "ottla local start 2",
     "ottla cluster describe": "ottla cluster describe",
     "ottla cluster check --wait 30s": "ottla cluster check --wait 30s",
