@@ -53,11 +53,12 @@ func (c *Cache) clear() {
 func (c *Cache) keepUpToDate(addresses, topic string) {
 	ctx, cluster := nodes.Connect(context.Background(), addresses)
 	for {
-		err := c.follow(ctx, cluster.Current(), topic)
+		node := cluster.Current()
+		err := c.follow(ctx, node, topic)
 		if code := status.Code(err); code == codes.OutOfRange {
 			log.Print("rebuilding: ", err)
 			c.clear()
-		} else if code == codes.ResourceExhausted || code == codes.DataLoss || !cluster.FailOver(err) {
+		} else if code == codes.ResourceExhausted || code == codes.DataLoss || !cluster.FailOver(node, err) {
 			log.Fatal(err)
 		}
 		// A growing, random pause keeps many instances from starting together again and again.

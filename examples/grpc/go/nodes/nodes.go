@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	pb "example.com/fruit/ottla/v1"
@@ -20,12 +21,19 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Nodes chooses the node for the next call.
+// Nodes chooses the node for the next call. Many goroutines may share it.
 type Nodes struct {
 	clients []pb.MessagingServiceClient
-	current int
+	mutex   sync.Mutex // guards the next three fields
+	turn    int        // the number of changes so far
 	pause   time.Duration
 	resumed time.Time
+}
+
+// Node is the client of one node. If a call fails, pass it to FailOver.
+type Node struct {
+	pb.MessagingServiceClient
+	turn int
 }
 
 // Connect takes addresses that are separated by commas. On a secure cluster, set CA_FILE and AUTHORIZATION.
@@ -55,31 +63,46 @@ func Connect(ctx context.Context, addresses string) (context.Context, *Nodes) {
 	return ctx, nodes
 }
 
-// Current returns the client of the node in use.
-func (n *Nodes) Current() pb.MessagingServiceClient {
-	return n.clients[n.current]
+// Current returns the node in use.
+func (n *Nodes) Current() Node {
+	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	return Node{n.clients[n.turn%len(n.clients)], n.turn}
 }
 
-// FailOver changes to the next node. It returns false for an error that every node would return.
-func (n *Nodes) FailOver(err error) bool {
+// FailOver changes from a node whose call has failed to the next one, and pauses.
+// It returns false for an error that every node would return.
+func (n *Nodes) FailOver(failed Node, err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated:
 		return false
 	}
 	log.Print(err)
-	n.current = (n.current + 1) % len(n.clients)
-	// The pause doubles while calls fail in a row, and is at least the delay that an overloaded node asks for.
-	// The jitter keeps its clients from returning together.
-	if n.pause = min(2*n.pause, 2*time.Second); time.Since(n.resumed) > 3*time.Second {
-		n.pause = 100 * time.Millisecond
-	}
-	pause := n.pause
+	var askedFor time.Duration
 	for _, detail := range status.Convert(err).Details() {
 		if retry, ok := detail.(*errdetails.RetryInfo); ok {
-			pause = max(pause, retry.GetRetryDelay().AsDuration())
+			askedFor = retry.GetRetryDelay().AsDuration()
 		}
 	}
-	time.Sleep(pause + rand.N(pause/2))
-	n.resumed = time.Now()
+	time.Sleep(n.leave(failed, askedFor))
 	return true
+}
+
+// leave returns how long to pause. Calls that fail together change the node once: each further change would skip a
+// node that works.
+func (n *Nodes) leave(failed Node, askedFor time.Duration) time.Duration {
+	n.mutex.Lock()
+	defer n.mutex.Unlock()
+	if failed.turn == n.turn {
+		n.turn++
+		// The pause doubles while calls fail in a row.
+		if n.pause = min(2*n.pause, 2*time.Second); time.Since(n.resumed) > 3*time.Second {
+			n.pause = 100 * time.Millisecond
+		}
+	}
+	// It is at least the delay that an overloaded node asks for. The jitter keeps its clients from returning together.
+	pause := max(n.pause, askedFor)
+	pause += rand.N(pause / 2)
+	n.resumed = time.Now().Add(pause)
+	return pause
 }

@@ -31,7 +31,7 @@ type pending struct {
 // Publisher may be used by many goroutines.
 type Publisher struct{ queue chan *pending }
 
-// Start returns a publisher that runs until the program ends. Nothing else may use cluster.
+// Start returns a publisher that runs until the program ends.
 func Start(ctx context.Context, cluster *nodes.Nodes, topic string) *Publisher {
 	p := &Publisher{make(chan *pending, maxRecords)}
 	go p.run(ctx, cluster, topic)
@@ -92,9 +92,10 @@ func (p *Publisher) run(ctx context.Context, cluster *nodes.Nodes, topic string)
 func send(ctx context.Context, cluster *nodes.Nodes, request *pb.PublishRequest) (*pb.PublishResponse, error) {
 	for range 50 {
 		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		response, err := cluster.Current().Publish(attempt, request)
+		node := cluster.Current()
+		response, err := node.Publish(attempt, request)
 		cancel()
-		if err == nil || !cluster.FailOver(err) {
+		if err == nil || !cluster.FailOver(node, err) {
 			return response, err
 		}
 	}

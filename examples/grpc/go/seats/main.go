@@ -23,7 +23,8 @@ import (
 func tryToPublish(ctx context.Context, cluster *nodes.Nodes, request *pb.PublishConditionalRequest) bool {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		_, err := cluster.Current().PublishConditional(attempt, request)
+		node := cluster.Current()
+		_, err := node.PublishConditional(attempt, request)
 		cancel()
 		switch status.Code(err) {
 		case codes.OK:
@@ -31,7 +32,7 @@ func tryToPublish(ctx context.Context, cluster *nodes.Nodes, request *pb.Publish
 		case codes.Aborted, codes.FailedPrecondition, codes.OutOfRange:
 			return false
 		}
-		if !cluster.FailOver(err) {
+		if !cluster.FailOver(node, err) {
 			log.Fatal(err)
 		}
 	}

@@ -30,11 +30,12 @@ type Worker struct {
 }
 
 // Run processes records until ctx is done. Then it finishes those that the node has already sent, and returns nil.
-// It returns an error only if every node would return it. Nothing else may use cluster.
+// It returns an error only if every node would return it.
 func (w Worker) Run(ctx context.Context, cluster *nodes.Nodes) error {
 	for ctx.Err() == nil {
-		err := w.consume(ctx, cluster.Current())
-		if err != nil && !cluster.FailOver(err) {
+		node := cluster.Current()
+		err := w.consume(ctx, node)
+		if err != nil && !cluster.FailOver(node, err) {
 			return err
 		}
 	}
