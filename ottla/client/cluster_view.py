@@ -134,7 +134,8 @@ class ClusterView:
         view = self.topics.get(topic)
         if view is None:
             return self.errors.get(topic)
-        if 0 <= partition < (count := len(view.leaders)):
+        count = len(view.leaders)
+        if 0 <= partition < count:
             return None
         return NoPartitionError(
             f"{topic} has {counted(count, 'partition')}, numbered from 0; there is no partition {partition}"
