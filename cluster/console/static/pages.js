@@ -22,6 +22,7 @@ const MODULES = [
   [/^\/topics\/(?<topic>[^/]+)$/, "topic"],
   [/^\/topics\/(?<topic>[^/]+)\/messages$/, "messages"],
   [/^\/topics\/(?<topic>[^/]+)\/settings$/, "topic_settings"],
+  [/^\/topics\/(?<topic>[^/]+)\/trace$/, "trace"],
   [/^\/groups\/(?<group>[^/]+)$/, "group"],
 ];
 

@@ -49,6 +49,7 @@ SUBCOMMANDS = {
         "reassign": "reassign:reassign",
         "reassignments": "reassign:reassignments",
         "elect": "elect:elect",
+        "trace": "trace:trace",
         "trim": "trim:trim",
         "copy": "copy_topic:copy",
     },

@@ -35,7 +35,7 @@ class MessageOperations:
     @route("GET", "/topics/{topic}/messages/{partition}/{offset}")
     async def show_message(self, _caller: Caller, request: MessageViewRequest) -> RecordView:
         """Return one record with its headers."""
-        return await self._viewer.view_record(await self._read_record(request), DETAILS, request.format)
+        return await self._viewer.view_record(await read_record(self._bootstrap, request), DETAILS, request.format)
 
     @route("POST", "/topics/{topic}/messages")
     async def produce_message(self, _caller: Caller, request: NewMessage) -> MessageAddress:
@@ -49,7 +49,7 @@ class MessageOperations:
     @route("POST", "/topics/{topic}/messages/{partition}/{offset}/resend")
     async def resend_message(self, _caller: Caller, request: MessageAddress) -> MessageAddress:
         """Append the bytes of a record's key, value and headers to its partition again, and return the new position."""
-        record = await self._read_record(request)
+        record = await read_record(self._bootstrap, request)
         return await self._send(record.topic, record.partition, record.key, record.value, record.headers)
 
     async def _send(
@@ -65,30 +65,30 @@ class MessageOperations:
             sent = await producer.send_and_wait(topic, value, key=key, partition=partition, headers=headers)
         return MessageAddress(topic, sent.partition, sent.offset)
 
-    async def _read_record(self, address: MessageAddress) -> ConsumerRecord:
-        view, topic_partition = ClusterView(self._bootstrap), TopicPartition(address.topic, address.partition)
-        missing = (
-            f"partition {topic_partition.partition} of {topic_partition.topic} has no record at offset {address.offset}"
-        )
-        try:
-            selection = MessageSelection(topic=topic_partition.topic, partitions=[topic_partition.partition])
-            select_partitions(selection, await count_partitions(view, topic_partition.topic))
-            start = (await find_offsets(view, {topic_partition: OffsetSpec.EARLIEST}))[topic_partition].offset
-            end = (await find_offsets(view, {topic_partition: OffsetSpec.LATEST}))[topic_partition].offset
-            if not start <= address.offset < end:
-                available = f"it has offsets {start} to {end - 1}" if start < end else "it is empty"
-                raise ResourceNotFoundError(f"{missing}: {available}")
-            fetched = await fetch_batches(view, topic_partition, address.offset, 1, "read_uncommitted")
-        finally:
-            await view.close()
-        for record in labeled_records(fetched):
-            if record.offset == address.offset:
-                return record
-        if any(
-            header.is_marker and header.base_offset == address.offset for _, header in iter_headers(fetched.batches)
-        ):
-            raise ResourceNotFoundError(f"{missing}: this offset is the marker that ends a transaction")
-        raise ResourceNotFoundError(f"{missing}: compaction has removed it; search for its key")
+
+async def read_record(bootstrap: Sequence[str], address: MessageAddress) -> ConsumerRecord:
+    """Return one record, also of an open or aborted transaction. Raises ResourceNotFoundError."""
+    view, topic_partition = ClusterView(bootstrap), TopicPartition(address.topic, address.partition)
+    missing = (
+        f"partition {topic_partition.partition} of {topic_partition.topic} has no record at offset {address.offset}"
+    )
+    try:
+        selection = MessageSelection(topic=topic_partition.topic, partitions=[topic_partition.partition])
+        select_partitions(selection, await count_partitions(view, topic_partition.topic))
+        start = (await find_offsets(view, {topic_partition: OffsetSpec.EARLIEST}))[topic_partition].offset
+        end = (await find_offsets(view, {topic_partition: OffsetSpec.LATEST}))[topic_partition].offset
+        if not start <= address.offset < end:
+            available = f"it has offsets {start} to {end - 1}" if start < end else "it is empty"
+            raise ResourceNotFoundError(f"{missing}: {available}")
+        fetched = await fetch_batches(view, topic_partition, address.offset, 1, "read_uncommitted")
+    finally:
+        await view.close()
+    for record in labeled_records(fetched):
+        if record.offset == address.offset:
+            return record
+    if any(header.is_marker and header.base_offset == address.offset for _, header in iter_headers(fetched.batches)):
+        raise ResourceNotFoundError(f"{missing}: this offset is the marker that ends a transaction")
+    raise ResourceNotFoundError(f"{missing}: compaction has removed it; search for its key")
 
 
 def _encode_value(message: NewMessage, messages: TopicMessages) -> bytes | None:

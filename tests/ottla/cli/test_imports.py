@@ -45,7 +45,7 @@ def test_commands_that_are_not_loaded_are_suggested(line: str, meant: str) -> No
     assert f"Did you mean '{meant}'" in CliRunner().invoke(program.app, line).stderr
 
 
-@pytest.mark.parametrize(("words", "completed"), [("ottla kafka-t", "kafka-topics"), ("ottla topics tr", "trim")])
+@pytest.mark.parametrize(("words", "completed"), [("ottla kafka-t", "kafka-topics"), ("ottla topics tri", "trim")])
 def test_commands_that_are_not_loaded_are_completed(words: str, completed: str) -> None:
     environment = {"_OTTLA_COMPLETE": "complete_bash", "COMP_WORDS": words, "COMP_CWORD": str(words.count(" "))}
     assert CliRunner().invoke(program.app, env=environment).stdout.split() == [completed]

@@ -61,6 +61,7 @@ export function RecordPanel({ topic, mayProduce, onSent }) {
       <${Loaded} result=${result}>
         ${(record) => html`<div class="row">
             <${CopyButton} label="Copy link" text=${link} />
+            ${record.key.format !== "null" && html`<a class="button small" href=${withQuery(path`/topics/${topic}/trace`, { partition, offset })}>Trace its key</a>`}
             ${mayProduce && html`<${SendAgain} topic=${topic} record=${record} address=${address} onSent=${onSent} />`}
           </div>
           ${record.transaction && html`<p><${TransactionBadge} record=${record} explains /></p>`}

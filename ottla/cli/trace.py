@@ -1,0 +1,152 @@
+"""`ottla topics trace`: shows the latest records of a key, and their state in each group."""
+
+import base64
+import os
+from enum import StrEnum
+from typing import Annotated, Any
+
+import typer
+
+from ottla.cli import params, reports, runner
+from ottla.cli.completion import Topic, group_names
+from ottla.cli.handlers.dead_letters_output import as_time, key_text
+from ottla.cli.terminal import as_line, echo
+from ottla.client.json_records import as_fields, plain
+from ottla.client.key_trace.log_reading import OUT_OF_BYTES
+from ottla.client.key_trace.results import JobStatus, KeyTrace
+from ottla.client.key_trace.tracer import RECORDS, RECORDS_MAX, SCAN_BYTES
+
+VALUE_CHARACTERS, FAILURE_CHARACTERS = 60, 200
+"""How much is printed. --json has all of it."""
+
+
+class KeyFormat(StrEnum):
+    """How KEY is written."""
+
+    TEXT = "text"
+    HEX = "hex"
+    BASE64 = "base64"
+
+
+def trace(
+    topic: Topic,
+    key: Annotated[str, typer.Argument(metavar="KEY")],
+    key_format: Annotated[KeyFormat, typer.Option(help="How KEY is written.")] = KeyFormat.TEXT,
+    group: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--group", "-g", help="A group to ask. Can be repeated. Default: all.", autocompletion=group_names
+        ),
+    ] = None,
+    partition: Annotated[
+        int | None, typer.Option("--partition", "-p", min=0, help="Search only this partition.")
+    ] = None,
+    before_offset: Annotated[
+        int | None, typer.Option(min=0, help="With --partition: search only the records before this offset.")
+    ] = None,
+    max_records: Annotated[int, typer.Option(min=1, max=RECORDS_MAX, help="How many records to show.")] = RECORDS,
+    scan_mib: Annotated[
+        int,
+        typer.Option(
+            min=1,
+            max=1 << 20,
+            help="The scan limit: how many MiB to read from the end of the topic. Each retry log and dead-letter "
+            "topic gets a quarter of that.",
+        ),
+    ] = SCAN_BYTES >> 20,
+    bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
+    json: params.Json = False,
+) -> None:
+    """Show a key's latest records, and their state in each group.
+
+    A record is ready, behind another one of its key, in-progress, waiting for a retry, dead, finished, or unknown.
+
+    Example: ottla topics trace orders 4711
+    """
+    if before_offset is not None and partition is None:
+        raise typer.BadParameter(
+            f"each partition has its own offset {before_offset}: add --partition", param_hint="--before-offset"
+        )
+    key_bytes = _key_bytes(key, key_format)
+    traced = runner.ask_admin(
+        bootstrap,
+        lambda admin: admin.trace_key(
+            topic,
+            key_bytes,
+            groups=group or (),
+            partition=partition,
+            before_offset=before_offset,
+            max_records=max_records,
+            scan_bytes=scan_mib << 20,
+        ),
+    )
+    if json:
+        reports.print_json(as_json(traced))
+    else:
+        print_trace(traced)
+
+
+def _key_bytes(text: str, key_format: KeyFormat) -> bytes:
+    try:
+        match key_format:
+            case KeyFormat.TEXT:
+                return os.fsencode(text)
+            case KeyFormat.HEX:
+                return bytes.fromhex(text)
+            case KeyFormat.BASE64:
+                return base64.b64decode(text, validate=True)
+    except ValueError as error:
+        raise typer.BadParameter(
+            f"{text!r} is not {key_format} ({error}): correct it, or choose another --key-format", param_hint="KEY"
+        ) from None
+
+
+def as_json(traced: KeyTrace) -> dict[str, Any]:
+    """Return a trace for JSON output. Its records have the fields of `ottla consume --json`."""
+    return {
+        "topic": traced.topic,
+        "key": plain(traced.key),
+        "records": [
+            as_fields(record) | {"groups": [{"group": name, **status._asdict()} for name, status in groups.items()]}
+            for record, groups in traced.records
+        ],
+        "older_records": traced.older_records,
+        "unsearched": [part._asdict() for part in traced.unsearched],
+        "unknown_groups": [each._asdict() for each in traced.unknown_groups],
+    }
+
+
+def print_trace(traced: KeyTrace) -> None:
+    """Print the records, their states by group, and what is left out."""
+    if not traced.records:
+        where = "the searched part of " * bool(traced.unsearched) + traced.topic
+        echo(as_line(f"No record with the key {key_text(traced.key)} was found in {where}."))
+    else:
+        records = [
+            (each.partition, each.offset, as_time(each.timestamp_ms), _cut(key_text(each.value), VALUE_CHARACTERS))
+            for each, _ in traced.records
+        ]
+        reports.print_table(["PARTITION", "OFFSET", "TIME", "VALUE"], records)
+    if states := [
+        (name, record.partition, record.offset, groups[name].state, _explanation(groups[name]))
+        for name in (traced.records[0].groups if traced.records else ())
+        for record, groups in traced.records
+    ]:
+        echo()
+        reports.print_table(["GROUP", "PARTITION", "OFFSET", "STATE", "DETAIL"], states)
+    notes = traced.notes()
+    if any(part.reason == OUT_OF_BYTES for part in traced.unsearched):
+        notes.append("To search further, raise --scan-mib, or use --partition and --before-offset.")
+    if notes and traced.records:
+        echo()
+    for note in notes:
+        echo(as_line(note))
+
+
+def _explanation(status: JobStatus) -> str | None:
+    failure = _cut(": ".join(filter(None, (status.failure_name, status.failure_message))), FAILURE_CHARACTERS)
+    return "; ".join(filter(None, (status.detail, failure and f"last failure: {failure}"))) or None
+
+
+def _cut(text: str, characters: int) -> str:
+    return text if len(text) <= characters else f"{text[: characters - 1]}…"
