@@ -9,6 +9,8 @@ from ottla.client.administration.calls import QUORUM_TIMEOUT_S, REPAIR_TIMEOUT_S
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, raise_error
 from ottla.client.group_lookup import find_coordinator, list_groups
+from ottla.client.key_trace import tracer
+from ottla.client.key_trace.results import KeyTrace
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.client.security.acl_roles import acl_operation
@@ -266,6 +268,44 @@ class Admin:
             queries: For each (topic, partition), an `OffsetSpec` or a timestamp in milliseconds.
         """
         return await topics.offsets(self._calls, queries)
+
+    async def trace_key(
+        self,
+        topic: str,
+        key: bytes | str,
+        *,
+        groups: Sequence[str] = (),
+        partition: int | None = None,
+        before_offset: int | None = None,
+        max_records: int = tracer.RECORDS,
+        scan_bytes: int = tracer.SCAN_BYTES,
+    ) -> KeyTrace:
+        """Return a key's latest records, and their state in each group that reads the topic.
+
+        Each of the result's `records` has `record`, and `groups` with a status by name. Its `state` is "ready",
+        "behind", "in-progress", "retry", "dead", "finished" or "unknown", and its `detail` explains that. `unsearched`
+        and `unknown_groups` say what was left out, and `notes()` says so in sentences.
+
+        Args:
+            topic: The name of the topic, which the client must be allowed to read.
+            key: The whole key.
+            groups: The groups to ask; by default all that the client may see.
+            partition: Search only this partition.
+            before_offset: With `partition`, search only the records before this offset.
+            max_records: How many records to return, at most 100.
+            scan_bytes: How much to read from the end of the topic; by default 64 MiB. Each retry log and dead-letter
+                topic gets a quarter of that.
+        """
+        return await tracer.trace_key(
+            self._calls,
+            topic,
+            key,
+            groups=groups,
+            partition=partition,
+            before_offset=before_offset,
+            max_records=max_records,
+            scan_bytes=scan_bytes,
+        )
 
     # Scheduled records.
 

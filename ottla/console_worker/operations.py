@@ -10,6 +10,7 @@ from ottla.console_worker.administration.topics import TopicOperations
 from ottla.console_worker.failures.dead_letter_operations import DeadLetterOperations
 from ottla.console_worker.failures.handler_topics import HandlerTopicCache
 from ottla.console_worker.failures.retry_operations import RetryOperations
+from ottla.console_worker.key_traces import TraceOperations
 from ottla.console_worker.lab_load import LabLoads
 from ottla.console_worker.messages.record_operations import MessageOperations
 from ottla.console_worker.messages.record_viewer import RecordViewer
@@ -34,4 +35,5 @@ def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings, viewer
         DeadLetterOperations(bootstrap, handler_topics, viewer),
         MessageSearchOperations(bootstrap, viewer, settings),
         MessageOperations(bootstrap, viewer),
+        TraceOperations(bootstrap, viewer),
     ]

@@ -44,6 +44,7 @@ class Admin:
     cancel_scheduled = blocking(AsyncAdmin.cancel_scheduled)
     list_scheduled = blocking(AsyncAdmin.list_scheduled)
     count_scheduled = blocking(AsyncAdmin.count_scheduled)
+    trace_key = blocking(AsyncAdmin.trace_key)
     log_dir = blocking(AsyncAdmin.log_dir)
     read_stray_log = blocking(AsyncAdmin.read_stray_log)
     delete_stray_log = blocking(AsyncAdmin.delete_stray_log)
