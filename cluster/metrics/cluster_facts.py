@@ -37,7 +37,9 @@ from ottla.cluster.metrics.reports import (
 from ottla.cluster.metrics.scrape_times import is_first
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.common.clock import Clock
+from ottla.kraft.metadata.group_controls import pause_of
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.records import GroupPause
 from ottla.kraft.metadata_cache import Metadata
 from ottla.retries.core.queue_figures import QueueFigures
 
@@ -88,6 +90,8 @@ class CoordinatedGroup(NamedTuple):
     """None unless it uses Consume, Pull or handlers."""
     dead_letters: int | None = None
     may_have_more_dead_letters: bool = False
+    pause: GroupPause | None = None
+    paused_s: float = 0.0
 
 
 class QueueFacts(NamedTuple):
@@ -182,13 +186,18 @@ class ClusterCollector:
             return WaitingCount(report.dead_letters.get(topic), topic in report.partly_counted)
 
         for node_id, group, positions in all_groups:
-            expected = expected_topics(group.members, group.subscribed or group.share_topics, positions)
+            pause = pause_of(image, group.group_id, now_ms := self._now_wall_ms())
+            paused_s = 0.0 if pause is None else max(now_ms - pause.since_ms, 0) / 1000
+            topics = group.subscribed or group.share_topics
+            expected = expected_topics(group.members, topics, positions, is_paused=pause is not None)
             lags = [self._lag(at, offsets, timestamps, expected) async for at in in_slices(positions, 40)]
             uncommitted = await uncommitted_records(group, records)
             queue = group_figures([lag.queue for lag in lags], has_uncommitted=bool(uncommitted))
             dead = dead_letters_of(group.group_id, image, counted)
             details = group.retries if queue is None else queue.retries, group.is_outage, uncommitted, queue, *dead
-            groups.append(CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *details))
+            groups.append(
+                CoordinatedGroup(group.group_id, node_id, group.members, tuple(lags), *details, pause, paused_s)
+            )
         return ClusterFacts(image, offsets, groups)
 
     def _lag(

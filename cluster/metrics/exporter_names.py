@@ -116,6 +116,16 @@ def _whole_groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
             lambda group: int(any(lag.is_stuck for lag in group.lags)),
         ),
         family(
+            "ottla_consumergroup_paused",
+            "1 while a group is paused. Other groups have no series.",
+            lambda group: None if group.pause is None else 1,
+        ),
+        family(
+            "ottla_consumergroup_endless_pause_seconds",
+            "How long a group has been paused, if that pause does not end by itself.",
+            lambda group: group.paused_s if group.pause is not None and group.pause.until_ms is None else None,
+        ),
+        family(
             "ottla_consumergroup_outage",
             "1 if the handlers of a group fail for many keys, so that they pause.",
             lambda group: int(group.is_outage),

@@ -4,6 +4,7 @@ measure them here. Pure.
 They also share the one rule for *stuck*: members read the partition, a record has waited there for STUCK_S, and the
 group has finished none in that time. No open transaction explains it, and in a queue, a job is ready. A queue is not
 stuck while its clients of Consume or Pull finish or hold any job, because each has a deadline. A handler's has none.
+A paused group is never stuck.
 
 The times come from the console's samples. Without those, the last commit and the record's timestamp stand in. They can
 mislead, because a consumer may repeat its commit, and a producer chooses the timestamp.
@@ -200,10 +201,12 @@ def waiting_record(
     return record if has_waited else None
 
 
-def expected_topics(members: int, subscribed: Sequence[str], positions: Iterable[PositionState]) -> Container[str]:
+def expected_topics(
+    members: int, subscribed: Sequence[str], positions: Iterable[PositionState], *, is_paused: bool = False
+) -> Container[str]:
     """Return the topics in which a group must make progress, or else is stuck."""
     is_busy = any(at.is_hosted and (not at.is_standing or (at.work and at.work.in_progress)) for at in positions)
-    return set(subscribed) if members and not is_busy else ()
+    return set(subscribed) if members and not (is_busy or is_paused) else ()
 
 
 def is_stuck(position: PositionState, backlog: Backlog, waiting: NextRecord | None, expected: Container[str]) -> bool:

@@ -40,6 +40,10 @@ from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
 from ottla.cluster.membership.lineage import lineage
 from ottla.cluster.membership.quorum_port import QuorumPort
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.messaging.control.control_client import ControlClient
+from ottla.cluster.messaging.control.control_messages import CONTROL
+from ottla.cluster.messaging.control.control_service import ControlService
+from ottla.cluster.messaging.control.purge_members import PurgeMembers
 from ottla.cluster.messaging.finished.retention import FinishedRetention
 from ottla.cluster.messaging.finished.survey import GroupSurvey
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
@@ -64,6 +68,7 @@ from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
 from ottla.cluster.security.authorization.standard_authorizer import StandardAuthorizer
+from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
@@ -142,6 +147,7 @@ class Broker:
         self._make_object_storage()
         self.messaging = MessagingServices(self, self.transactions)
         self._make_reporting()
+        self._make_group_controls()
 
         self.coordinator_services: list[CoordinatorService] = [
             self.coordinators,
@@ -394,6 +400,7 @@ class Broker:
             self.lease,
             delete_share_states=lambda group: self.shares.states.delete_all(group),
             retry_logs=lambda: self.messaging.retry_log_deleter,
+            clear_control=lambda request, timeout_s: self.admin.change(THIS_BROKER, request, timeout_s),
         )
         self.group_location = CoordinatorLocator(
             self.admin, self.advertised_metadata, self.leader_liveness, self.authorizer
@@ -433,12 +440,20 @@ class Broker:
         )
         self.survey = ClusterCollector(self.reporter, self.rpc, self.metadata, self.clock)
 
+    def _make_group_controls(self) -> None:
+        """Create the parts that pause and purge groups."""
+        service = ControlService(self.coordinators, self.admin, PurgeMembers(self.messaging.deliveries), self.clock)
+        coordinators = self.rpc.register(CONTROL, service, self.group_location)
+        self.group_controls = ControlClient(coordinators, self.admin, self.messaging.leaders, self.survey)
+        self.admin.check_limited_group = self.group_controls.check_limits
+
     def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         """React to each new metadata image, as Kafka's `BrokerMetadataPublisher` does."""
         self.controller.metadata_changed(old, new)
         self.leaderless.metadata_changed()
         self.messaging.leaders.end_outdated_reads(old, new)
         self.messaging.reads.metadata_changed(old, new)
+        self.messaging.deliveries.metadata_changed(old, new)
         self.recently_fenced.metadata_changed(old, new)
         # Replicas become leaders and followers here, and `follower.on_roles` runs.
         self.follower.metadata_changed(old, new)

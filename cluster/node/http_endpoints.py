@@ -10,6 +10,7 @@ from ottla.cluster.limits.body_budget import BodyBudget
 from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.limits.shared_limit import SharedLimit
+from ottla.cluster.listeners.grpc.handlers.groups.controls import GrpcGroupControls
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
@@ -122,12 +123,18 @@ class HttpEndpoints:
         # Idle workers leave half of the calls to the others.
         waiting = SharedLimit(CALLS_MAX // 2)
         pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic, waiting)
+        controls = GrpcGroupControls(broker.group_controls, broker.admin, broker.clock)
         calls = {
             "Publish": UnaryCall(publish.publish),
             "PublishAtomic": UnaryCall(atomic.publish),
             "PublishConditional": UnaryCall(GrpcPublishConditional(publish, broker.messaging.conditional).publish),
             "Pull": UnaryCall(pull.pull, pull.undelivered),
             "Acknowledge": UnaryCall(pull.acknowledge),
+            "PauseGroup": UnaryCall(controls.pause),
+            "ResumeGroup": UnaryCall(controls.resume),
+            "LimitGroup": UnaryCall(controls.limit),
+            "PlanPurge": UnaryCall(controls.plan_purge),
+            "PurgeGroup": UnaryCall(controls.purge),
         }
         self._calls.serve_calls(calls, broker.authorizer, broker.quotas, broker.full_disks)
         self._read.serve_readers(

@@ -11,6 +11,7 @@ from ottla.cluster.listeners.grpc.handlers.admin.log_dirs import GrpcLogDirs
 from ottla.cluster.listeners.grpc.handlers.admin.quorum import GrpcQuorum
 from ottla.cluster.listeners.grpc.handlers.admin.topics import GrpcTopics
 from ottla.cluster.listeners.grpc.handlers.admin.transactions import GrpcTransactions
+from ottla.cluster.listeners.grpc.handlers.groups.controls import GrpcGroupControls
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.listeners.grpc.handlers.groups.service import GrpcGroups
 from ottla.cluster.listeners.grpc.handlers.log.fetch import GrpcFetch
@@ -62,6 +63,7 @@ def grpc_services(
         broker.advertised_metadata,
         broker.group_admin,
         GrpcQueues(broker.survey, broker.messaging.queues, authorizer),
+        GrpcGroupControls(broker.group_controls, admin, broker.clock),
     )
     publish = GrpcPublish(
         broker.messaging.publish, broker.clock, requests, broker.messaging.delays, memory, broker.lease

@@ -26,7 +26,9 @@ from ottla.kraft.metadata.config_definitions import BROKER_KEYS
 from ottla.kraft.metadata.configs import accepted_without_effect, lowered_values
 from ottla.kraft.metadata.effective_config import broker_value, store_url, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError
-from ottla.kraft.metadata.records import CLUSTER
+from ottla.kraft.metadata.group_config import NO_LIMITS, PULL_KEYS, parse_limits
+from ottla.kraft.metadata.group_controls import require_level
+from ottla.kraft.metadata.records import CLUSTER, ResourceType
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
 from ottla.kraft.metadata.replies import Reply
 from ottla.kraft.metadata.requests import AlterConfigs, ControllerRequest, CreatePartitions, CreateTopics, DeleteTopics
@@ -62,6 +64,8 @@ class AdminService(MetadataView):
         """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
         self.check_store = check_store
         """Raises OttlaError unless the nodes can use the object store with this URL."""
+        self.check_limited_group: Callable[[str], Awaitable[None]] | None = None
+        """Raises OttlaError if a group has members that would ignore its limits. It is set once groups are served."""
 
     async def change(
         self, caller: Caller, request: ControllerRequest, time_left_s: float | None, *, quota_may_refuse: bool = True
@@ -83,6 +87,7 @@ class AdminService(MetadataView):
                 self._quotas.take_mutations(caller, self._mutations(request), may_refuse=quota_may_refuse)
         if isinstance(request, AlterConfigs):
             await self._check_backup_settings(caller, request)
+            await self._check_group_limits(request)
         for part in split_request(request):
             replies.append(await self._call_controller(caller, part, max(deadline_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.
@@ -102,6 +107,14 @@ class AdminService(MetadataView):
                 await self.check_store(url)
             except OttlaError as error:
                 raise InvalidConfigError(f"{URL_KEY}={url} cannot be used: {error}") from error
+
+    async def _check_group_limits(self, request: AlterConfigs) -> None:
+        """Refuse limits that would not hold. The controller does not know the members of groups."""
+        for change in request.changes:
+            if change.resource.type == ResourceType.GROUP and (keys := sorted(change.set.keys() & set(PULL_KEYS))):
+                require_level(self.image.metadata_level, keys[0])
+                if self.check_limited_group is not None and parse_limits(change.set) != NO_LIMITS:
+                    await self.check_limited_group(change.resource.name)
 
     def _authorize_internal_topics(self, caller: Caller, request: ControllerRequest) -> None:
         """Require a right on the cluster, because a right on all topics must not cover the audit log or the offsets."""

@@ -14,6 +14,7 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import TopicRecreatedError, UnknownTopicOrPartitionError
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.groups.controls import ControlView, control_view, member_ids
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.errors import (
@@ -49,8 +50,11 @@ from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.common.clock import Clock
 from ottla.common.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.group_controls import purged_end
+from ottla.kraft.metadata.requests import ClearGroupControl
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.retries import topic_names
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -131,6 +135,7 @@ class GroupService:
         lease: BrokerLease,
         delete_share_states: Callable[[str], Awaitable[None]],
         retry_logs: Callable[[], RetryLogDeletion],
+        clear_control: Callable[[ClearGroupControl, float], Awaitable[object]],
     ) -> None:
         self._coordinators = coordinators
         self._metadata = metadata
@@ -142,6 +147,7 @@ class GroupService:
         self.delete_share_states = delete_share_states
         """Deletes the states of a share group."""
         self.retry_logs = retry_logs
+        self._clear_control = clear_control
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
@@ -300,6 +306,9 @@ class GroupService:
         transactional: TransactionalCommit | None,
     ) -> None:
         self._authorize(caller, "OffsetCommit", request.group_id)
+        is_reset = request.generation_id_or_member_epoch < 0
+        if is_reset and self._is_controlled_and_empty(request.group_id):
+            await self._end_purge(request.group_id, offsets)
         producer = None
         if transactional is not None and offsets:
             transaction, producer = transactional
@@ -310,7 +319,7 @@ class GroupService:
             transaction.check(self._coordinators.shard(request.group_id).partition, producer)
         shard = self._coordinators.shard(request.group_id)
         audited: AbstractContextManager[None] = nullcontext()
-        if self.audit.on_audit_event and request.generation_id_or_member_epoch < 0:
+        if self.audit.on_audit_event and is_reset:
             old = shard.require_loaded().offsets.of(request.group_id)
             audited = self.audit.resetting(caller, request.group_id, old, offsets)
         try:
@@ -321,6 +330,40 @@ class GroupService:
             raise CoordinatorNotAvailableError(
                 f"the offsets of {request.group_id} were not committed within {COMMIT_TIMEOUT_S:g} s; they may still be"
             ) from None
+
+    def _is_controlled_and_empty(self, group_id: str) -> bool:
+        """Return whether a group has a pause or a purge, and no member that would prevent a reset or a deletion."""
+        return group_id in self._metadata.image.group_controls and not member_ids(
+            self._coordinators.shard(group_id).require_loaded(), group_id
+        )
+
+    async def _end_purge(self, group_id: str, partitions: Iterable[OffsetPartition]) -> None:
+        """Remove the marks of partitions before their offsets are reset or deleted.
+
+        In this order, a failure in between lets purged jobs run. In the other, a worker could skip jobs of the replay.
+        """
+        image = self._metadata.image
+        marked = tuple(
+            (image.topics_by_name[name].topic_id, number)
+            for topic, number in partitions
+            for name in (topic, topic_names.retry_log(group_id, topic))
+            if purged_end(image, group_id, name, number)
+        )
+        if marked:
+            await self._clear(ClearGroupControl(group=group_id, partitions=marked))
+
+    async def _clear(self, request: ClearGroupControl) -> None:
+        try:
+            await self._clear_control(request, COMMIT_TIMEOUT_S)
+        except OttlaError as error:
+            raise CoordinatorNotAvailableError(
+                f"the pause or purge of group {request.group} must be removed first, which failed ({error}): try again"
+            ) from error
+
+    def controls(self, group_id: str) -> ControlView | None:
+        """Return a group's pause and limits, if it has any. The caller has checked the right to describe it."""
+        coordinator = self._coordinators.shard(group_id).require_loaded()
+        return control_view(coordinator, self._metadata.image, group_id, self._now_wall_ms())
 
     async def confirm_coordinators(self) -> None:
         """Make the following calls of `positions` linearizable: a replaced coordinator would return old offsets."""
@@ -382,8 +425,8 @@ class GroupService:
             raise GroupIdNotFoundError(f"Group {group_id} is not a consumer group.")
         return view
 
-    async def list_all(self) -> list[GroupListing]:
-        """Return every group that this broker coordinates. Raises CoordinatorLoadInProgressError."""
+    async def list_all(self) -> list[tuple[GroupListing, ControlView | None]]:
+        """Return every group that this broker coordinates, with its controls. Raises CoordinatorLoadInProgressError."""
         groups, yield_budget = [], YieldBudget()
         for shard in list(self._coordinators.shards()):
             # If a shard has just ended, another broker lists its groups.
@@ -392,12 +435,15 @@ class GroupService:
                 for group_id in coordinator.group_ids():
                     await yield_budget.pause()
                     if coordinator.exists(group_id):
-                        groups.append(listed(coordinator, group_id))
+                        controls = control_view(coordinator, self._metadata.image, group_id, self._now_wall_ms())
+                        groups.append((listed(coordinator, group_id), controls))
         return groups
 
     async def delete(self, caller: Caller, group_id: str) -> None:
         """Delete a group and its offsets. Raises NonEmptyGroupError, GroupIdNotFoundError."""
         self._authorize(caller, "DeleteGroups", group_id)
+        if self._is_controlled_and_empty(group_id):
+            await self._clear(ClearGroupControl(group=group_id))
         shard = self._coordinators.shard(group_id)
         with self.audit.changing(AuditKind.GROUP_DELETED, caller, group_id):
             if group_id in shard.require_loaded().groups.share.groups:
@@ -431,6 +477,8 @@ class GroupService:
                     f"group {group_id} reads {partition.topic}: stop its members first"
                 )
         deletable = [partition for partition, error in errors.items() if error is None]
+        if group_id in self._metadata.image.group_controls:
+            await self._end_purge(group_id, deletable)
         for first in range(0, len(deletable), ITEMS_PER_STEP):
             await yield_budget.pause()
             part = deletable[first : first + ITEMS_PER_STEP]

@@ -116,12 +116,20 @@ groups:
         annotations:
           summary: "Group {{ $labels.consumergroup }} has members, but finishes none of its waiting records: `ottla groups describe {{ $labels.consumergroup }}` says where"
 
+      # The alerts about waiting jobs leave paused groups out, so this is the one that finds a forgotten pause.
+      - alert: OttlaGroupIsStillPaused
+        expr: max_over_time(ottla_consumergroup_endless_pause_seconds[2m]) > 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.consumergroup }} has been paused for {{ $value | humanizeDuration }}: `ottla groups resume {{ $labels.consumergroup }}` ends that"
+
       - alert: OttlaGroupIsBehind
         # The metric is missing for one scrape interval when another node takes over its export.
         # A long job holds nothing up while no other one is ready.
         expr: >-
           max_over_time(kafka_consumergroup_group_max_lag_seconds[2m]) > 600
           unless on (group) label_replace(max_over_time(ottla_consumergroup_ready[2m]) == 0, "group", "$1", "consumergroup", "(.*)")
+          unless on (group) label_replace(max_over_time(ottla_consumergroup_paused[2m]), "group", "$1", "consumergroup", "(.*)")
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -160,14 +168,16 @@ groups:
           summary: "The handlers of group {{ $labels.consumergroup }} fail for many keys, and pause: `ottla retries list {{ $labels.consumergroup }}` says why"
 
       - alert: OttlaRetriesWait
-        expr: min_over_time(ottla_consumergroup_retries[30m]) > 0
+        expr: min_over_time(ottla_consumergroup_retries[30m]) > 0 unless on (consumergroup) max_over_time(ottla_consumergroup_paused[2m])
         for: 20m
         labels: {severity: warning}
         annotations:
           summary: "Records of group {{ $labels.consumergroup }} have waited for retries for at least 20 minutes: `ottla retries list {{ $labels.consumergroup }}` says why"
 
       - alert: OttlaJobIsOld
-        expr: max_over_time(ottla_consumergroup_oldest_job_age_seconds[2m]) > 3600
+        expr: >-
+          max_over_time(ottla_consumergroup_oldest_job_age_seconds[2m]) > 3600
+          unless on (consumergroup) max_over_time(ottla_consumergroup_paused[2m])
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -659,6 +659,16 @@ class GroupConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         Meta(ge=1, le=INT32_MAX, description="A member of this KIP-848 group that is silent for this long is removed."),
     ] = 45_000
 
+    # Groups that use Pull.
+
+    max_deliveries_per_second: Annotated[
+        int, Meta(ge=-1, le=INT32_MAX, description="The most jobs that `Pull` hands out in any second. -1 is no limit.")
+    ] = -1
+    max_in_progress: Annotated[
+        int,
+        Meta(ge=-1, le=INT32_MAX, description="The most jobs that the workers of `Pull` have at once. -1 is no limit."),
+    ] = -1
+
 
 # Topic key -> broker key of the same meaning, for all keys that make sense for more than one topic.
 TOPIC_SYNONYMS = types.MappingProxyType(

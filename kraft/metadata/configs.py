@@ -17,7 +17,8 @@ from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import check, check_finished_retention, check_together, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
-from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
+from ottla.kraft.metadata.group_config import GROUP_KEYS, PULL_KEYS, check_group
+from ottla.kraft.metadata.group_controls import require_level
 from ottla.kraft.metadata.kafka_settings import is_ignored, is_ignored_for_topics
 from ottla.kraft.metadata.records import CLUSTER, Config, ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_changes import check_store_is_unused
@@ -127,6 +128,9 @@ def _values(draft: Draft, change: ConfigChange, old: Mapping[str, str]) -> dict[
     after |= change.set
     if resource.type == ResourceType.GROUP:
         check_group(resource, after, draft.config_layers())
+        for key in PULL_KEYS:
+            if key in change.set:
+                require_level(draft.delta.metadata_level, key)
         keys = GROUP_KEYS
     else:
         check_client_metrics(resource, after)

@@ -66,6 +66,7 @@ class MetadataDelta:
         self.changed_users: dict[str, dict[ScramMechanism, ScramCredential]] = {}
         self._remote_logs: dict[UUID, dict[int, RemoteLog]] = {}
         """All remote logs of each topic in which one has changed."""
+        self._group_controls: dict[str, r.GroupControl] = {}
         self._last_restore_point = base.last_restore_point
         self._restore = base.restore
         self.decoy_key = base.decoy_key
@@ -183,6 +184,7 @@ class MetadataDelta:
             topics_by_name=by_name,
             configs=_with_changes(self.base.configs, self.changed_configs),
             quotas=_with_changes(self.base.quotas, self.changed_quotas),
+            group_controls=self._frozen_group_controls(),
             acls=_with_changes(self.base.acls, self.changed_acls),
             scram_credentials=_with_changes(self.base.scram_credentials, self.changed_users),
             decoy_key=self.decoy_key,
@@ -208,6 +210,15 @@ class MetadataDelta:
         for topic_id, changed in self.changed_topics.items():
             by_id[topic_id] = by_name[changed.name] = changed.freeze()
         return by_id, by_name
+
+    def _frozen_group_controls(self) -> Mapping[str, r.GroupControl]:
+        if not self._group_controls:
+            return self.base.group_controls
+        merged = {**self.base.group_controls, **self._group_controls}
+        for group, control in self._group_controls.items():
+            if control.pause is None and not control.purged:
+                del merged[group]
+        return merged
 
     # One method for each kind of record.
 
@@ -322,6 +333,9 @@ class MetadataDelta:
         else:
             rates[record.key] = record.rate
 
+    def _group_control(self, record: r.GroupControl) -> None:
+        self._group_controls[record.group] = record
+
     def _producer_ids(self, record: r.ProducerIds) -> None:
         last = self.last_producer_ids
         assert last is None or record.next_id >= last.next_id, (last, record)
@@ -375,6 +389,7 @@ class MetadataDelta:
         r.PartitionRecord: _partition,
         r.PartitionChange: _partition_change,
         r.Config: _config,
+        r.GroupControl: _group_control,
         r.ProducerIds: _producer_ids,
         r.ClientQuota: _client_quota,
         r.UncleanElections: _unclean_elections,

@@ -1,4 +1,4 @@
-"""Settings of a single KIP-848 group or share group, within the brokers' limits."""
+"""Settings of a single group. Those of KIP-848 groups and share groups lie within the brokers' limits."""
 
 import types
 from collections.abc import Mapping
@@ -8,8 +8,9 @@ from ottla.kraft.metadata.config_definitions import GroupConfig
 from ottla.kraft.metadata.config_engine import KEY_LENGTH_MAX, definitions, lookup
 from ottla.kraft.metadata.effective_config import ConfigLayers, ConfigSource, EffectiveValue, Synonym, broker_value
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError
+from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.kafka_settings import NO_DEAD_LETTERS
-from ottla.kraft.metadata.records import ConfigResource
+from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.share_config import ShareSettings
 
 
@@ -25,6 +26,29 @@ GROUP_KEYS = types.MappingProxyType(definitions(GroupConfig))
 HEARTBEAT, SESSION = "consumer.heartbeat.interval.ms", "consumer.session.timeout.ms"
 SHARE_GROUP_KEYS = tuple(key for key in GROUP_KEYS if key.startswith("share."))
 DEAD_LETTER_PREFIX = "errors.deadletterqueue."
+PULL_KEYS = RATE_KEY, IN_PROGRESS_KEY = "max.deliveries.per.second", "max.in.progress"
+
+
+class PullLimits(NamedTuple):
+    """What all workers of Pull may get together, in the order of PULL_KEYS. None is no limit."""
+
+    per_second: int | None = None
+    in_progress: int | None = None
+
+
+NO_LIMITS = PullLimits()
+
+
+def parse_limits(values: Mapping[str, str]) -> PullLimits:
+    """Return the limits among a group's own settings. Raises InvalidConfigError."""
+    numbers = (GROUP_KEYS[key].parse(values[key]) if key in values else -1 for key in PULL_KEYS)
+    return PullLimits._make(number if number > 0 else None for number in numbers)
+
+
+def limits_of(image: MetadataImage, group: str) -> PullLimits:
+    """Return a group's limits."""
+    values = image.config(ConfigResource(ResourceType.GROUP, group))
+    return parse_limits(values) if values else NO_LIMITS
 
 
 def _limits(key: str) -> GroupSettingLimits:
@@ -33,7 +57,11 @@ def _limits(key: str) -> GroupSettingLimits:
 
 
 GROUP_LIMITS = types.MappingProxyType(
-    {key: _limits(key) for key, definition in GROUP_KEYS.items() if definition.maximum is not None}
+    {
+        key: _limits(key)
+        for key, definition in GROUP_KEYS.items()
+        if definition.maximum is not None and key not in PULL_KEYS
+    }
 )
 """The broker keys for each number. The other settings have no default on the brokers."""
 
@@ -48,6 +76,10 @@ def check_group(resource: ConfigResource, values: Mapping[str, str], layers: Con
         if key.startswith(DEAD_LETTER_PREFIX):
             raise InvalidConfigError(f"{key[:KEY_LENGTH_MAX]}: {NO_DEAD_LETTERS}")
         value = lookup(GROUP_KEYS, key, "group").parse(text)
+        if key in PULL_KEYS and not value:
+            raise InvalidConfigError(
+                f"{key}=0: use at least 1, or -1 for no limit; to hand out nothing, pause the group"
+            )
         if (limits := GROUP_LIMITS.get(key)) is not None:
             minimum, maximum = broker_value(layers, limits.minimum), broker_value(layers, limits.maximum)
             if not minimum <= value <= maximum:

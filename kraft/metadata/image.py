@@ -28,6 +28,7 @@ from ottla.kraft.metadata.records import (
     CoordinatorEpoch,
     DecoyKey,
     FeatureLevel,
+    GroupControl,
     LastRestorePoint,
     PartitionRecord,
     ProducerIds,
@@ -153,6 +154,7 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
     topics_by_name: Mapping[str, TopicImage] = {}
     configs: Configs = {}
     quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
+    group_controls: Mapping[str, GroupControl] = {}
     acls: Acls = {}
     scram_credentials: ScramCredentials = {}
     decoy_key: bytes = b""
@@ -273,6 +275,7 @@ def snapshot_records(image: MetadataImage) -> list[Record]:
             records.append(_config_record(resource, key, value))
     for entity, rates in image.quotas.items():
         records.extend(ClientQuota(entity=entity, key=key, rate=rates[key]) for key in rates)
+    records.extend(image.group_controls.values())
     records.extend(_security_records(image))
     if image.last_producer_ids is not None:
         records.append(image.last_producer_ids)

@@ -298,6 +298,36 @@ class ReplicationChosen(_Record, frozen=True, tag="replication_chosen"):
     """The cluster has had three voters, and has got the replication defaults for them. It needs level 9."""
 
 
+class GroupPause(NamedTuple):
+    """Who has paused a group. Times are the cluster's, in milliseconds since the Unix epoch."""
+
+    principal: str
+    since_ms: int
+    until_ms: int | None = None
+
+    def holds(self, now_ms: int) -> bool:
+        """Return whether the pause has not ended by itself."""
+        return self.until_ms is None or now_ms < self.until_ms
+
+
+class PartitionEnd(NamedTuple):
+    """The end of a partition when a purge was counted, with the leader epoch from before that."""
+
+    topic_id: UUID
+    partition: int
+    offset: int
+    leader_epoch: int
+
+
+class GroupControl(_Record, frozen=True, tag="group_control"):
+    """The whole pause and purge of a group. A record with neither removes them. It needs level 9."""
+
+    group: str
+    pause: GroupPause | None = None
+    purged: tuple[PartitionEnd, ...] = ()
+    """The ends of the purged partitions and of their retry logs, sorted."""
+
+
 class RemoteLogRecord(_Record, frozen=True, tag="remote_log"):
     """The records of a partition in object stores have changed."""
 
@@ -376,6 +406,7 @@ Record = (
     | LastRestorePoint
     | RestoreState
     | ReplicationChosen
+    | GroupControl
 )
 
 _encoder = msgspec.msgpack.Encoder()

@@ -20,7 +20,9 @@ from ottla.kraft.metadata.records import (
     BrokerEndpoint,
     ConfigResource,
     CoordinatorEpoch,
+    GroupPause,
     LastRestorePoint,
+    PartitionEnd,
     QuotaEntity,
 )
 from ottla.kraft.metadata.remote_log import Loss, RemoteLog
@@ -184,6 +186,29 @@ class AlterConfigs(_Request, frozen=True, tag="alter_configs"):
 
     changes: tuple[ConfigChange, ...]
     validate_only: bool = False
+
+
+class SetGroupPause(_Request, frozen=True, tag="set_group_pause"):
+    """Pauses a group, or with None resumes it. Reply: Done."""
+
+    group: str
+    pause: GroupPause | None = None
+
+
+class MarkPurged(_Request, frozen=True, tag="mark_purged"):
+    """Has the owners of a group's partitions finish the jobs before these ends. Reply: Done."""
+
+    group: str
+    ends: tuple[PartitionEnd, ...]
+    topics: tuple[str, ...]
+    """The names of the purged topics, for the audit log."""
+
+
+class ClearGroupControl(_Request, frozen=True, tag="clear_group_control"):
+    """Forgets a purge in some partitions, or with None all that is stored for a group. Reply: Done."""
+
+    group: str
+    partitions: tuple[tuple[UUID, int], ...] | None = None
 
 
 class QuotaAlteration(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -516,6 +541,9 @@ ControllerRequest = (
     | DeleteRetryLog
     | CreatePartitions
     | AlterConfigs
+    | SetGroupPause
+    | MarkPurged
+    | ClearGroupControl
     | AlterClientQuotas
     | CreateAcls
     | DeleteAcls

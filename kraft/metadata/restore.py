@@ -10,6 +10,7 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
+from ottla.common.formats import LEVEL_9
 from ottla.common.wording import counted
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata import records as r
@@ -19,6 +20,7 @@ from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS, TOP
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import config_layers, store_url, topic_resource, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError, TopicExistsError
+from ottla.kraft.metadata.group_controls import restored_controls
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.producer_ids import id_after_jump
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS
@@ -161,6 +163,8 @@ def _settings(saved: MetadataImage, image: MetadataImage, hosts: int) -> Iterato
                     value = str(min(int(value), hosts))
                 if key not in own_keys:
                     yield r.Config(resource_type=resource.type, name=resource.name, key=key, value=value)
+    if image.metadata_level >= LEVEL_9:
+        yield from restored_controls(saved)
     for entity, rates in saved.quotas.items():
         yield from (r.ClientQuota(entity=entity, key=key, rate=rate) for key, rate in rates.items())
 
@@ -243,6 +247,8 @@ def _notes(image: MetadataImage, request: RestoreMetadata, topics: list[TopicIma
         yield f"These users exist already and keep their present passwords: {', '.join(users[:100])}."
     if any(resource.type == r.ResourceType.BROKER and resource.name for resource in saved.configs):
         yield "The settings of single brokers are not restored."
+    if saved.group_controls and image.metadata_level < LEVEL_9:
+        yield f"The pauses and purges of groups are not restored, because they need metadata level {LEVEL_9}."
     if saved.topic(AUDIT_TOPIC) and image.topic(AUDIT_TOPIC):
         yield f"This cluster keeps its own {AUDIT_TOPIC}. Restore the old one with --topic and --as."
 

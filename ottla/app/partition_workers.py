@@ -23,7 +23,9 @@ from ottla.app.record_memory import BufferMemory
 from ottla.app.route import Middleware, Route
 from ottla.app.subscriptions import HandlerSubscription, subscriptions_of
 from ottla.app.value_publisher import ValuePublisher
+from ottla.client.group_controls import MemberControls
 from ottla.client.records import OffsetAndMetadata, TopicPartition
+from ottla.common.commands import command_line
 from ottla.common.concurrency import wait_for_futures
 from ottla.records.record import Record
 from ottla.retries import topic_names
@@ -98,6 +100,7 @@ class PartitionWorkers:
         self._member: ConsumerPort
         self.failed: asyncio.Future[None]
         """Gets the error that ends a worker."""
+        self._controls = MemberControls()
         self._stopping = False
         self.ready = asyncio.Event()
         """Set after the first assignment, even if it is empty."""
@@ -141,6 +144,7 @@ class PartitionWorkers:
         """Start a worker for each assigned partition."""
         if partitions:
             log.info("%s reads %s", self._group, ", ".join(f"{t}-{p}" for t, p in partitions))
+        self.follow_controls()
         # A topic may have more partitions than before.
         self._retry_logs.difference_update(partition.topic for partition in partitions)
         for topic_partition in partitions:
@@ -150,6 +154,7 @@ class PartitionWorkers:
             subscriptions = subscriptions_of(topic_partition.topic, self._subscriptions)
             state = self._state(subscriptions)
             worker = self._worker(topic_partition, subscriptions, lease, state)
+            worker.control(self._controls.of_partition(topic_partition))
             # No task group: a worker outlives this callback. `_ended` reports its error, and `_close` awaits it.
             task = asyncio.get_running_loop().create_task(self._run(worker))
             task.add_done_callback(self._ended)
@@ -157,6 +162,21 @@ class PartitionWorkers:
                 worker, lease, state.counts, task, subscriptions[0].settings.step
             )
         self.ready.set()
+
+    def follow_controls(self) -> None:
+        """Apply the pause and the purges from the member's last heartbeat."""
+        before, controls = self._controls, self._member.controls
+        if controls is before:
+            return
+        self._controls = controls
+        if controls.is_paused and not before.is_paused:
+            resume = command_line("ottla groups resume {}", self._group)
+            log.warning("group %s is paused, so its handlers begin nothing: `%s` ends that", self._group, resume)
+        elif before.is_paused and not controls.is_paused:
+            log.info("group %s is no longer paused", self._group)
+        # A partition that is about to move keeps its mark, which the responses no longer have.
+        for topic_partition, owned in self.owned.items():
+            owned.worker.control(controls.of_partition(topic_partition))
 
     def _state(self, subscriptions: Sequence[HandlerSubscription]) -> HandlerState:
         """Return what the handlers of a topic share with those of their other topics."""
@@ -343,8 +363,12 @@ class PartitionWorkers:
                 owned.counts.filtered += len(records) - len(own)
                 owned.worker.feed(own)
         for topic_partition, owned in self.owned.items():
-            if owned.worker.dispatcher is not None and (position := self._member.position(topic_partition)) is not None:
-                owned.worker.dispatcher.skip_to(position)
+            dispatcher = owned.worker.dispatcher
+            if dispatcher is not None and (position := self._member.position(topic_partition)) is not None:
+                if position < dispatcher.skips_to:
+                    position = dispatcher.skips_to
+                    self._member.seek(topic_partition, position)
+                dispatcher.skip_to(position)
 
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Return the positions that have changed since they were committed."""

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from ottla.app.large_values import LargeValues
 from ottla.client.delayed.due import DeliveryTime
+from ottla.client.group_controls import MemberControls
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.records.record import Record
 from ottla.retries.ports import DueClock, Logs, NewRecord
@@ -23,6 +24,11 @@ class ConsumerPort(Protocol):
     @property
     def is_connected(self) -> bool:
         """Whether the coordinator has confirmed the membership within the session timeout."""
+        ...
+
+    @property
+    def controls(self) -> MemberControls:
+        """The pause and the purges of the group. It is the same object until they change."""
         ...
 
     async def subscribe(self, topics: Sequence[str] | Pattern[str], *, listener: object | None = None) -> None:

@@ -206,6 +206,10 @@ class Route:
         self.counts.failed += 1
         meaning = (batch_failure if in_batch else failure)(error, self.settings.retry)
         why = reason(error, non_retryable=meaning.non_retryable or meaning.undecodable)
+        if not meaning.non_retryable and dispatcher.end_if_done(message.offset):
+            text = "the record at %d has failed with %s, and is not retried, because it was purged"
+            dispatcher.limited_log.write(logging.WARNING, text, message.offset, why)
+            return None
         next_ms = dispatcher.on_failure(
             message.offset, why, meaning._replace(expires_ms=expires_at_ms(message.headers))
         )

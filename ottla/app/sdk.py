@@ -109,7 +109,7 @@ class SdkCluster:
             rebalance_timeout_ms=self._drain_ms + COMMIT_MS,
         )
         member.last_poll.is_watched = False
-        return await member.with_placeholders().start()
+        return await member.with_placeholders().following_controls().start()
 
     async def publish(
         self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None

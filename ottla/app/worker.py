@@ -201,6 +201,7 @@ class GroupWorker:
         polled = await self._member.poll_partitions(0 if full else timeout_s, 0 if full else max_records)
         if polled:
             self._largest = max(len(record.value or b"") for _, records in polled for record in records)
+        self.partitions.follow_controls()
         self.partitions.feed(polled)
         polled_s = asyncio.get_running_loop().time()
         while not self._stopping.is_set() and self.partitions.are_full():

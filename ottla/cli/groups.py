@@ -9,14 +9,16 @@ import typer
 from ottla.cli import params, reports, runner, waits
 from ottla.cli.completion import Group, group_names
 from ottla.cli.configs import Set, Unset, show_or_change
+from ottla.cli.group_controls import pause_as_json
 from ottla.cli.idle_groups import confirmed_groups
 from ottla.cli.terminal import as_line, echo
 from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError, ClientError
 from ottla.common.clock import wall_ms
+from ottla.common.wording import human_duration
 from ottla.v1 import admin_pb2, groups_pb2
 
-app = typer.Typer(no_args_is_help=True, help="Show consumer and share groups, and change their offsets.")
+app = typer.Typer(no_args_is_help=True, help="Show groups, change their offsets, and pause or purge their jobs.")
 
 Groups = Annotated[
     list[str] | None, typer.Argument(metavar="GROUP", help="Or use --all-groups.", autocompletion=group_names)
@@ -65,6 +67,7 @@ def list_(
                     "state": listed.state,
                     "protocol_type": listed.protocol_type,
                     "retries": retries,
+                    "pause": pause_as_json(listed.pause) if listed.HasField("pause") else None,
                 }
                 for listed, retries in listings
             ]
@@ -83,9 +86,18 @@ def list_(
                 for listed, retries in listings
             ],
         )
+        _print_pauses([listed for listed, _ in listings])
     else:
         for listed, _ in listings:
             echo(as_line(listed.group_id))
+
+
+def _print_pauses(groups: Sequence[groups_pb2.ListedGroup]) -> None:
+    """Name the paused groups below the table, whose columns scripts parse."""
+    for listed in groups:
+        if listed.HasField("pause"):
+            ago = human_duration(max(wall_ms() - listed.pause.since_ms, 0))
+            echo(as_line(f"{listed.group_id}: paused by {listed.pause.principal} {ago} ago"))
 
 
 async def _retries(admin: Admin, listed: groups_pb2.ListedGroup) -> int | None:

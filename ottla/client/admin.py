@@ -13,6 +13,7 @@ from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS
+from ottla.common.durations import Duration
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import groups_pb2
 
@@ -363,6 +364,62 @@ class Admin:
             group_id: The id of the group.
         """
         return await groups.describe_queue(self._calls, group_id)
+
+    async def pause_group(self, group_id: str, duration: Duration | None = None) -> groups_pb2.GroupPause:
+        """Hand out no further jobs to a group's workers. Jobs in progress can finish.
+
+        Args:
+            group_id: A group that uses Pull, Consume or handlers.
+            duration: When the pause ends by itself, such as "30m". With None, it lasts until `resume_group`.
+
+        Raises:
+            BrokerError: With NON_EMPTY_GROUP, the group has members that would ignore the pause.
+        """
+        return await groups.pause_group(self._calls, group_id, duration)
+
+    async def resume_group(self, group_id: str) -> groups_pb2.GroupPause | None:
+        """End a group's pause, and return it. Returns None if the group was not paused.
+
+        Args:
+            group_id: The id of the group.
+        """
+        return await groups.resume_group(self._calls, group_id)
+
+    async def limit_group(
+        self, group_id: str, *, max_deliveries_per_second: int | None = None, max_in_progress: int | None = None
+    ) -> None:
+        """Limit all workers of a group together. None keeps a limit, and -1 removes it.
+
+        Args:
+            group_id: A group that uses Pull. It need not exist yet.
+            max_deliveries_per_second: The most jobs that are handed out in any second.
+            max_in_progress: The most jobs that are leased at a time.
+
+        Raises:
+            BrokerError: With NON_EMPTY_GROUP, the group has members that would ignore the limits.
+        """
+        await groups.limit_group(self._calls, group_id, max_deliveries_per_second, max_in_progress)
+
+    async def plan_purge(self, group_id: str, topic: str | None = None) -> groups_pb2.PlanPurgeResponse:
+        """Count the jobs that `purge_group` would finish. This changes nothing.
+
+        Args:
+            group_id: A group that uses Pull, Consume or handlers.
+            topic: One of its topics, or None for all.
+
+        Raises:
+            BrokerError: With NON_EMPTY_GROUP, the group has members that would ignore the purge.
+        """
+        return await groups.plan_purge(self._calls, group_id, topic)
+
+    async def purge_group(self, group_id: str, plan: groups_pb2.PlanPurgeResponse) -> None:
+        """Finish a group's waiting jobs and retries without running them. Jobs in progress are not retried.
+
+        Args:
+            group_id: The id of the group.
+            plan: From `plan_purge`. No job that was published after it is touched.
+        """
+        await groups.purge_group(self._calls, group_id, plan)
 
     async def delete_group(self, group_id: str) -> dict[str, str]:
         """Delete a group without members, with its offsets and the retry logs in which nothing waits.

@@ -17,6 +17,7 @@ from ottla.client.errors import ClientError, ClosedError, NoBrokerError, NoParti
 from ottla.client.fetching.end_offsets import END_POLL_S, EndOffsets
 from ottla.client.fetching.last_poll import LastPoll
 from ottla.client.fetching.partition_reader import REFRESH_PAUSE_S, PartitionReader, PartitionRecords, Reset, Start
+from ottla.client.group_controls import MemberControls
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import GroupOffsets
 from ottla.client.group_session import GroupSession, RebalanceListener
@@ -27,6 +28,7 @@ from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.common.backoff import Backoff
+from ottla.common.member_ids import HANDLERS_PREFIX
 
 FOREVER_S = 3600.0
 GROUP_CHECK_S = 0.001
@@ -190,6 +192,16 @@ class Consumer:
         """Internal: let this consumer return a placeholder for a batch that cannot be decoded, instead of raising."""
         self._reader.returns_placeholders = True
         return self
+
+    def following_controls(self) -> Self:
+        """Internal: join the group as a member whose program applies `controls`."""
+        self._require_group().membership.member_id_prefix = HANDLERS_PREFIX
+        return self
+
+    @property
+    def controls(self) -> MemberControls:
+        """Internal: the pause and the purges of the group. It is the same object until they change."""
+        return self._require_group().membership.state.controls
 
     async def start(self) -> Self:
         """Start the consumer.

@@ -63,6 +63,23 @@ class QueueDescription(NamedTuple):
     may_have_more_dead_letters: bool = False
 
 
+class PauseDescription(NamedTuple):
+    """The fields are those of `ottla.v1.GroupPause`, with None for a pause without an end."""
+
+    principal: str
+    since_ms: int
+    until_ms: int | None
+
+
+class ControlsDescription(NamedTuple):
+    """The fields are those of `ottla.v1.GroupControls`, with None for an absent one."""
+
+    pause: PauseDescription | None = None
+    max_deliveries_per_second: int | None = None
+    max_in_progress: int | None = None
+    ignoring_members: tuple[str, ...] = ()
+
+
 class PartitionDescription(NamedTuple):
     """A partition that the group reads or has read. A number that is missing or unknown is -1."""
 
@@ -137,6 +154,7 @@ class GroupDescription(NamedTuple):
     """The epoch of a KIP-848 group's target assignment, otherwise -1."""
     queue: QueueDescription | None = None
     """None unless the group uses Consume, Pull or handlers."""
+    controls: ControlsDescription = ControlsDescription()
 
     @property
     def is_consumer(self) -> bool:

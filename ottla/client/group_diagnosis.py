@@ -19,6 +19,8 @@ LIMITS: Mapping[str, str] = {
     QueueLimit.UNFINISHED: "Too many jobs wait for a retry or for their keys: finish those, or use more partitions.",
     QueueLimit.MEMORY: "The group's unfinished jobs fill its share of a node: finish those, or give nodes more memory.",
     QueueLimit.LEASES: "Workers have the most jobs that Pull leases to one group: acknowledge those, or pull fewer.",
+    QueueLimit.IN_PROGRESS: "It is the group's setting max.in.progress.",
+    QueueLimit.RATE: "It is the group's setting max.deliveries.per.second.",
 }
 
 
@@ -30,6 +32,8 @@ def diagnose(group: GroupDescription, earlier: GroupDescription | None = None) -
 def findings(group: GroupDescription, earlier: GroupDescription | None) -> list[str]:
     """Return the sentences of `diagnose`, but none for a group about which there is nothing special to say."""
     rules: list[Callable[[], Iterable[str]]] = [
+        lambda: _paused(group),
+        lambda: _ignoring_members(group),
         lambda: _no_members(group),
         lambda: _rebalancing(group),
         lambda: _assigning(group),
@@ -46,6 +50,7 @@ def findings(group: GroupDescription, earlier: GroupDescription | None) -> list[
         lambda: _unread(group),
         lambda: _never_committed(group),
         lambda: progress_findings(group, earlier),
+        lambda: _set_limits(group),
         lambda: _idle_members(group),
         lambda: _at_the_end(group),
     ]
@@ -60,6 +65,43 @@ def findings(group: GroupDescription, earlier: GroupDescription | None) -> list[
             lambda: _at_the_end(group),
         ]
     return [sentence for rule in rules for sentence in rule()]
+
+
+def _paused(group: GroupDescription) -> Iterable[str]:
+    if (pause := group.controls.pause) is not None:
+        end = (
+            "without an end"
+            if pause.until_ms is None
+            else f"for another {_span(max(pause.until_ms - group.now_ms, 0))}"
+        )
+        yield (
+            f"The group was paused by {pause.principal} {_span(max(group.now_ms - pause.since_ms, 0))} ago, {end}: "
+            f"`{command_line('ottla groups resume {}', group.group_id)}` lets its workers get jobs again."
+        )
+
+
+def _ignoring_members(group: GroupDescription) -> Iterable[str]:
+    controls = group.controls
+    if not (names := controls.ignoring_members):
+        return
+    who = f"{counted(len(names), 'member')} ({_listed(names)})"
+    if controls.max_deliveries_per_second or controls.max_in_progress:
+        also = "" if controls.pause is None else " Consume and the handlers of release 0.7 or later follow its pause."
+        yield f"The group's limits do not hold for {who}: only Pull follows them.{also}"
+    else:
+        yield (
+            f"The group's {'purge' if controls.pause is None else 'pause'} does not hold for {who}: only Pull, Consume "
+            "and the handlers of release 0.7 or later follow it."
+        )
+
+
+def _set_limits(group: GroupDescription) -> Iterable[str]:
+    per_second, in_progress = group.controls.max_deliveries_per_second, group.controls.max_in_progress
+    limits = [f"max.deliveries.per.second={per_second}"] * bool(per_second) + [f"max.in.progress={in_progress}"] * bool(
+        in_progress
+    )
+    if limits:
+        yield f"Pull is limited by {' and '.join(limits)}."
 
 
 def _no_members(group: GroupDescription) -> Iterable[str]:
@@ -306,7 +348,7 @@ def _never_committed(group: GroupDescription) -> Iterable[str]:
 def progress_findings(group: GroupDescription, earlier: GroupDescription | None) -> Iterable[str]:
     """Yield those sentences of `findings` that say how fast the group commits, or that it does not."""
     behind = [partition for partition in group.partitions if partition.is_waited_for and partition.waits_for is None]
-    if group.state != "Stable" or not behind:
+    if group.state != "Stable" or not behind or group.controls.pause is not None:
         return
     stuck = [partition for partition in behind if partition.is_stuck]
     if earlier is not None and group.now_ms > earlier.now_ms:

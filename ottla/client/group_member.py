@@ -44,6 +44,7 @@ class GroupMembership:
         """The next heartbeat as of the last answer. Another thread may send it while the event loop is blocked."""
         self.confirmed_s = float("-inf")
         """When the coordinator has last confirmed the membership, as time.perf_counter()."""
+        self.member_id_prefix = ""
         self.polling = False
         self.polled_s = 0.0
         self._pause_s = 0.0
@@ -54,7 +55,7 @@ class GroupMembership:
 
     def join(self) -> None:
         """Join the group in the background."""
-        self.state.join(str(UUID(int=self._rng.getrandbits(128), version=4)))
+        self.state.join(self.member_id_prefix + str(UUID(int=self._rng.getrandbits(128), version=4)))
         self._heartbeat_due.set()
 
     def beat_now(self) -> None:

@@ -7,10 +7,12 @@ from ottla.client.consumer_protocol import decode_assignment, read_partitions
 from ottla.client.errors import DENIALS, suppress_codes
 from ottla.client.group_description import (
     SHARE,
+    ControlsDescription,
     GroupDescription,
     JobDescription,
     MemberDescription,
     PartitionDescription,
+    PauseDescription,
     QueueDescription,
     TransactionDescription,
 )
@@ -54,6 +56,7 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupDescription:
         now_ms=now_ms,
         epoch=described.group_epoch if described.type == KIP_848 else -1,
         assignment_epoch=described.assignment_epoch if described.type == KIP_848 else -1,
+        controls=_controls(described.controls),
     )
     has_jobs = group.is_share or await is_queue(admin, group_id, committed, has_members=bool(members))
     if not (has_jobs or (members and group.lag)):
@@ -116,6 +119,20 @@ def _with_queue(group: GroupDescription, queue: groups_pb2.DescribeQueueResponse
     dead_letters = queue.dead_letters if queue.HasField("dead_letters") else None
     described = QueueDescription(_figures(queue.figures), dead_letters, jobs, queue.may_have_more_dead_letters)
     return group._replace(partitions=tuple(positions), queue=None if group.is_share else described)
+
+
+def _controls(controls: groups_pb2.GroupControls) -> ControlsDescription:
+    return ControlsDescription(
+        pause=described_pause(controls.pause) if controls.HasField("pause") else None,
+        max_deliveries_per_second=controls.max_deliveries_per_second or None,
+        max_in_progress=controls.max_in_progress or None,
+        ignoring_members=tuple(controls.ignoring_members),
+    )
+
+
+def described_pause(pause: groups_pb2.GroupPause) -> PauseDescription:
+    """Convert a pause from ottla.v1."""
+    return PauseDescription(pause.principal, pause.since_ms, pause.until_ms if pause.HasField("until_ms") else None)
 
 
 def _figures(figures: groups_pb2.QueueFigures) -> QueueFigures:

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
+from ottla.client.group_controls import MemberControls
 from ottla.client.records import TopicPartition
 from ottla.v1 import groups_pb2 as pb
 
@@ -43,6 +44,8 @@ class MembershipState:
         self.settings = settings
         self.topics: tuple[str, ...] = ()
         self.owned: frozenset[TopicPartition] = frozenset()
+        self.controls = MemberControls()
+        """Those of the last response. They outlast a membership, so that a pause does not end with it."""
         self._forget()
 
     def _forget(self) -> None:
@@ -107,6 +110,8 @@ class MembershipState:
         self._must_tell_program |= self.epoch == JOINING
         self.epoch = response.member_epoch
         self._assigned = _partitions(response.assignment)
+        if (controls := MemberControls.of_response(response)) != self.controls:
+            self.controls = controls
         # They stay revoked even if they are assigned again: the topic may have been deleted and recreated meanwhile.
         self._revoked |= self.owned - self._assigned
         self.topic_ids = {topic.topic: topic.topic_id for topic in response.assignment}

@@ -7,7 +7,9 @@ from contextlib import suppress
 from itertools import islice
 
 from ottla.client.admin import Admin
+from ottla.client.control_check import control_warnings
 from ottla.client.errors import DENIALS, BrokerError, ClientError
+from ottla.common.clock import wall_ms
 from ottla.common.concurrency import map_at_once, run_to_their_ends
 from ottla.common.disk_space import is_filling_up, space_advice
 from ottla.common.wording import counted, human_size, listed
@@ -75,7 +77,7 @@ async def group_warnings(admin: Admin, log_dirs: Sequence[admin_pb2.DescribeLogD
         if log.leads and log.log_start_offset and not log.topic.startswith("__")
     }
     unread = await _deleted_unread(admin, groups, starts) if starts else {}
-    return [*_unread_warnings(unread), *idle_offsets_warnings(groups)]
+    return [*_unread_warnings(unread), *idle_offsets_warnings(groups), *control_warnings(groups, wall_ms())]
 
 
 def idle_offsets_warnings(groups: Sequence[groups_pb2.ListedGroup]) -> Iterator[str]:

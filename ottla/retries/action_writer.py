@@ -130,8 +130,8 @@ class ActionWriter:
 
     async def _watch(self) -> None:
         while True:
-            key, redrive = await self._retry_log.next_redrive()
-            self._engine.on_redrive(key, redrive)
+            key, redrive, at = await self._retry_log.next_redrive()
+            self._engine.on_redrive(key, redrive, at)
             self._cleaner.note_redrive()
             if self._engine.has_actions:
                 self._to_write.set()
@@ -284,9 +284,9 @@ class ActionWriter:
             case SendToDeadLetters(offset, tries, _, follows, unwanted):
                 reason = self.reasons.get(offset) or _reason(tries.reason, follows=follows, unwanted=unwanted)
                 record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
+                reason = reason._replace(attempts=tries.calls - tries.postponed)
                 if not follows:
-                    self._limited_log.write_given_up(offset, tries.calls, reason)
-                reason = reason._replace(attempts=tries.calls)
+                    self._limited_log.write_given_up(offset, reason.attempts, reason)
                 return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)
 
     async def _collect_dead_letters(self, action: CollectDeadLetters) -> None:
@@ -297,7 +297,7 @@ class ActionWriter:
             RetryLogRecord(RetryRecordType.REDRIVE), key=action.key, value=redrive.value()
         )
         await self._retry_log.until_seen(at)
-        self._engine.on_redrive(action.key, redrive)
+        self._engine.on_redrive(action.key, redrive, at)
         self._changed.set()
         if back:
             await self._dead_letters.decide(DeadLetterVerdict.REDRIVEN, [redriven.dead_letter for redriven in back])

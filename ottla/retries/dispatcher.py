@@ -38,6 +38,7 @@ from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core import resets
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.attempts import STORE_OUTAGE, Attempts
+from ottla.retries.core.control import PartitionControl, PurgeMark
 from ottla.retries.core.dead_letter_records import EXPIRED, FailureReason
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.expiry import expires_at_ms
@@ -64,6 +65,7 @@ ORPHANED = FailureReason(message="its topic was deleted while it waited for a re
 REASON_MAX = 500
 """The length of the text in the retry log that says why a record failed."""
 KEY_SHOWN = 40
+MAX_PURGED_PER_STEP = 200
 WAITING_BYTES = 1300
 """The memory for one record in the retry log, without its key and the reason of its failure."""
 
@@ -132,6 +134,7 @@ class Dispatcher:
         self._awaited_ms = 0  # The time for which `_wake` has set its timer. An earlier one needs another wake-up.
         self._hot_key_check_ms = 0
         self._longest_reason = 0
+        self._purge_end = 0
         self._changed = Wakeups(clock)
         self._writer: ActionWriter
         self._deleted: DeletedRecords
@@ -227,6 +230,8 @@ class Dispatcher:
     def feed(self, records: Sequence[Record]) -> None:
         """Add the next records of the source."""
         engine, records = self._engine, self._deleted.existing(records)
+        if records and records[0].offset < self._purge_end:
+            records = self._without_purged(records)
         delayed, by_key = self._settings.delayed, self._settings.by_key
         needs_all = engine.on_fetch(
             [
@@ -237,6 +242,29 @@ class Dispatcher:
         self.buffered.keep(records if needs_all else [record for record in records if engine.needs(record.offset)])
         self._signal_change()
 
+    def _without_purged(self, records: Sequence[Record]) -> Sequence[Record]:
+        end = min(self._engine.skips_to, records[-1].offset + 1)
+        self._engine.skip_to(end)
+        return [record for record in records if record.offset >= end]
+
+    def control(self, control: PartitionControl) -> None:
+        """Pause, resume or purge the partition, after `claim`. The mark of another topic with this name is ignored."""
+        if control.purge.topic_id != self.topic_id:
+            control = control._replace(purge=PurgeMark())
+        self._purge_end = control.purge.end
+        self._engine.on_control(control)
+        self._changed.set()
+
+    @property
+    def skips_to(self) -> int:
+        """The offset before which all records are purged. A reader may continue there, and report it to `skip_to`."""
+        return self._engine.skips_to
+
+    @property
+    def has_purged(self) -> bool:
+        """Whether all purged records are finished, except for those whose call or copy is in progress."""
+        return self._engine.has_purged
+
     def skip_to(self, offset: int) -> None:
         """Report the reader's position, so that the group also commits markers and aborted records at the end."""
         self._engine.skip_to(offset)
@@ -246,7 +274,7 @@ class Dispatcher:
         run = self._engine.begin_call(self._clock.now_ms())
         while (
             run is not None
-            and (run.attempt > 1 or run.offset < self._deleted.start)
+            and (run.attempt > 1 or run.offset < self._deleted.start or run.offset < self._purge_end)
             and self.end_if_obsolete(run.offset)
         ):
             run = self._engine.begin_call(self._clock.now_ms())
@@ -284,6 +312,10 @@ class Dispatcher:
 
     def _wake(self, wake: Callable[[], None]) -> None:
         now_ms = self._clock.now_ms()
+        if self._engine.is_purging:
+            for offset in self._engine.purge_next(MAX_PURGED_PER_STEP):
+                self._writer.release_if_stored(offset)
+            self._changed.set()
         self._engine.advance_to(now_ms)
         wake()
         # While all handlers are busy, or after the last call, nobody calls `begin_call`. So wake once for each due
@@ -325,8 +357,8 @@ class Dispatcher:
         return is_finished
 
     def end_if_done(self, offset: int) -> bool:
-        """End a call if an earlier one has had a late success, and return whether it has."""
-        if is_done := self._engine.is_done(offset):
+        """End a call if an earlier one has had a late success, or if its record is purged. Returns whether it has."""
+        if is_done := self._engine.is_done(offset) or self._engine.is_purged(offset):
             self._skip(offset)
         return is_done
 
@@ -396,7 +428,8 @@ class Dispatcher:
 
     def on_failure(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
         """Report that handling a record failed. Returns when the next attempt is due, None if there is none."""
-        if self.end_if_done(offset):
+        # A purge prevents retries, but not the dead letter that a worker asks for.
+        if (not failure.non_retryable or self._engine.is_done(offset)) and self.end_if_done(offset):
             return None
         was_outage = self._health.has_outage
         failure = failure._replace(reason=str(reason)[:REASON_MAX])
@@ -473,6 +506,10 @@ class Dispatcher:
     def last_failure(self, offset: int) -> str:
         """Return why the previous call of a running record has failed; "" if that is unknown. Not for first calls."""
         return self._engine.attempts_of(offset).reason
+
+    def postponements(self, offset: int) -> int:
+        """Return how often clients have postponed a running record. Not for first calls."""
+        return self._engine.attempts_of(offset).postponed
 
     def has_waited_only_for_store(self, offset: int) -> bool:
         """Return whether a record that has failed has used no attempt, because its large value was unreachable."""

@@ -11,6 +11,7 @@ from ottla.common.concurrency import cancelled_by_us, wait_for_event
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries import topic_names
+from ottla.retries.core.control import NO_CONTROL, PartitionControl
 from ottla.retries.core.partition_work import QueueLimit
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.dispatcher import Dispatcher, DispatchSettings, PartitionState
@@ -112,6 +113,7 @@ class PartitionWorker:
         self._leaving = asyncio.Event()  # Set by `leave`, and never cleared.
         self._claims = 0  # The claims begun so far. The number makes the name of each one unique.
         self._committed = (-1, "")  # What the group is known to have; this value if that is unknown.
+        self._control = NO_CONTROL
 
     @property
     def is_ready(self) -> bool:
@@ -148,6 +150,15 @@ class PartitionWorker:
         """The partition's state, None while it is not claimed. Other threads may read it."""
         dispatcher = self.dispatcher
         return None if dispatcher is None else dispatcher.state
+
+    def control(self, control: PartitionControl) -> bool:
+        """Apply a pause or a purge, also in later claims. Returns whether that is a change."""
+        if control == self._control:
+            return False
+        self._control = control
+        if self.dispatcher is not None:
+            self.dispatcher.control(control)
+        return True
 
     def feed(self, records: Sequence[Record]) -> None:
         """Add the next records of the partition."""
@@ -251,6 +262,7 @@ class PartitionWorker:
         if claimed is None:
             return
         dispatcher, offset = claimed
+        dispatcher.control(self._control)
         executor = self._owner.open(dispatcher, offset)
         self.dispatcher, self._executor, self._former = dispatcher, executor, None
         max_wait_s = self._drain_s

@@ -134,8 +134,8 @@ class RetryLog:
         """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""
         return await self._copies.record(at)
 
-    async def next_redrive(self) -> tuple[bytes | None, Redrive]:
-        """Wait for the next dead letters that a user redrives, and return them with their key. Raises FencedError."""
+    async def next_redrive(self) -> tuple[bytes | None, Redrive, int]:
+        """Wait for a user's next redrive, and return it between its key and its offset. Raises FencedError."""
         while True:
             while self._fetched:
                 record = self._fetched.popleft()
@@ -149,7 +149,7 @@ class RetryLog:
                     is_users_redrive = mark.kind is RetryRecordType.REDRIVE and writer != self._member
                     if is_users_redrive and mark.claim == self._tail_claim:
                         # The record counts as seen when the next one is asked for.
-                        return record.key, read_redrive(record.value)
+                        return record.key, read_redrive(record.value), record.offset
                 self._seen_to = record.offset
                 self._progress.set()
             self._fetched.extend(await self._tail.read())

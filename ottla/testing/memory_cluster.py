@@ -11,6 +11,7 @@ from uuid import uuid4
 from ottla.app.large_values import LargeValues
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.delayed.due import DeliveryTime
+from ottla.client.group_controls import MemberControls
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.common.concurrency import wait_for_event
 from ottla.records.key_partition import partition_for_key
@@ -262,6 +263,7 @@ class MemoryMember:
 
     member_id = "test"
     is_connected = True
+    controls = MemberControls()
 
     def __init__(self, cluster: MemoryCluster, group: str) -> None:
         self._cluster = cluster

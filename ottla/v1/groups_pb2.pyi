@@ -112,25 +112,59 @@ class AssignedTopic(_message.Message):
     TOPIC_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PURGED_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.str
     """Only in responses. Fetch and commit these partitions with this id."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def purged(self) -> _containers.RepeatedCompositeFieldContainer[Global___PurgedPartition]:
+        """Only in responses: those of the partitions that were purged."""
+
     def __init__(
         self,
         *,
         topic: _builtins.str = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
         topic_id: _builtins.str = ...,
+        purged: _abc.Iterable[Global___PurgedPartition] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "purged", b"purged", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AssignedTopic: _TypeAlias = AssignedTopic  # noqa: Y015
+
+@_typing.final
+class PurgedPartition(_message.Message):
+    """A handler finishes the records before `end` without running them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    END_FIELD_NUMBER: _builtins.int
+    RETRY_LOG_END_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    end: _builtins.int
+    retry_log_end: _builtins.int
+    """A dead letter whose redrive is at this offset of the retry log, or later, runs anyway."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        end: _builtins.int = ...,
+        retry_log_end: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "partition", b"partition", "retry_log_end", b"retry_log_end"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PurgedPartition: _TypeAlias = PurgedPartition  # noqa: Y015
 
 @_typing.final
 class ConsumerGroupHeartbeatRequest(_message.Message):
@@ -150,7 +184,9 @@ class ConsumerGroupHeartbeatRequest(_message.Message):
     CLIENT_ID_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     member_id: _builtins.str
-    """A random UUID, which the member generates each time it joins."""
+    """A random UUID, which the member generates each time it joins. With the prefix "handlers-", the member promises to
+    follow `paused` and `purged` in the responses.
+    """
     member_epoch: _builtins.int
     """0 to join, then the epoch of the last response. -1 to leave; -2 if a static member leaves and will return."""
     group_instance_id: _builtins.str
@@ -214,11 +250,14 @@ class ConsumerGroupHeartbeatResponse(_message.Message):
     MEMBER_EPOCH_FIELD_NUMBER: _builtins.int
     HEARTBEAT_INTERVAL_MS_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_FIELD_NUMBER: _builtins.int
+    PAUSED_FIELD_NUMBER: _builtins.int
     member_epoch: _builtins.int
     heartbeat_interval_ms: _builtins.int
     """Time until the next heartbeat. It is shorter while a member without its own session_timeout_ms waits for partitions
     that other members must release.
     """
+    paused: _builtins.bool
+    """Handlers begin no job while this is set."""
     @_builtins.property
     def error(self) -> _common_pb2.Error:
         """FENCED_MEMBER_EPOCH, UNKNOWN_MEMBER_ID: the member has lost its partitions and must join again.
@@ -236,10 +275,11 @@ class ConsumerGroupHeartbeatResponse(_message.Message):
         member_epoch: _builtins.int = ...,
         heartbeat_interval_ms: _builtins.int = ...,
         assignment: _abc.Iterable[Global___AssignedTopic] | None = ...,
+        paused: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "error", b"error", "heartbeat_interval_ms", b"heartbeat_interval_ms", "member_epoch", b"member_epoch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "error", b"error", "heartbeat_interval_ms", b"heartbeat_interval_ms", "member_epoch", b"member_epoch", "paused", b"paused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -746,6 +786,8 @@ class ListedGroup(_message.Message):
     TYPE_FIELD_NUMBER: _builtins.int
     OFFSET_COUNT_FIELD_NUMBER: _builtins.int
     IDLE_SINCE_MS_FIELD_NUMBER: _builtins.int
+    PAUSE_FIELD_NUMBER: _builtins.int
+    IGNORING_MEMBER_COUNT_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     protocol_type: _builtins.str
     state: _builtins.str
@@ -760,6 +802,11 @@ class ListedGroup(_message.Message):
     """Set in a consumer group that has offsets and no members: the time of its last commit, or when the last member of a
     classic group left if that is later. In milliseconds since the Unix epoch.
     """
+    ignoring_member_count: _builtins.int
+    @_builtins.property
+    def pause(self) -> Global___GroupPause:
+        """As in GroupControls, and the number of its ignoring_members."""
+
     def __init__(
         self,
         *,
@@ -769,10 +816,12 @@ class ListedGroup(_message.Message):
         type: _builtins.str = ...,
         offset_count: _builtins.int = ...,
         idle_since_ms: _builtins.int | None = ...,
+        pause: Global___GroupPause | None = ...,
+        ignoring_member_count: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms", "idle_since_ms", b"idle_since_ms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms", "idle_since_ms", b"idle_since_ms", "pause", b"pause"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms", "group_id", b"group_id", "idle_since_ms", b"idle_since_ms", "offset_count", b"offset_count", "protocol_type", b"protocol_type", "state", b"state", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms", "group_id", b"group_id", "idle_since_ms", b"idle_since_ms", "ignoring_member_count", b"ignoring_member_count", "offset_count", b"offset_count", "pause", b"pause", "protocol_type", b"protocol_type", "state", b"state", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__idle_since_ms: _TypeAlias = _typing.Literal["idle_since_ms"]  # noqa: Y015
     _WhichOneofArgType__idle_since_ms: _TypeAlias = _typing.Literal["_idle_since_ms", b"_idle_since_ms"]  # noqa: Y015
@@ -907,6 +956,7 @@ class DescribedGroup(_message.Message):
     STATE_SINCE_MS_FIELD_NUMBER: _builtins.int
     GROUP_EPOCH_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_EPOCH_FIELD_NUMBER: _builtins.int
+    CONTROLS_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     state: _builtins.str
     type: _builtins.str
@@ -926,6 +976,10 @@ class DescribedGroup(_message.Message):
 
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___DescribedMember]: ...
+    @_builtins.property
+    def controls(self) -> Global___GroupControls:
+        """Absent unless the group is paused, limited or purged."""
+
     def __init__(
         self,
         *,
@@ -939,14 +993,86 @@ class DescribedGroup(_message.Message):
         state_since_ms: _builtins.int = ...,
         group_epoch: _builtins.int = ...,
         assignment_epoch: _builtins.int = ...,
+        controls: Global___GroupControls | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["controls", b"controls", "error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "error", b"error", "group_epoch", b"group_epoch", "group_id", b"group_id", "members", b"members", "protocol_name", b"protocol_name", "protocol_type", b"protocol_type", "state", b"state", "state_since_ms", b"state_since_ms", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "controls", b"controls", "error", b"error", "group_epoch", b"group_epoch", "group_id", b"group_id", "members", b"members", "protocol_name", b"protocol_name", "protocol_type", b"protocol_type", "state", b"state", "state_since_ms", b"state_since_ms", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribedGroup: _TypeAlias = DescribedGroup  # noqa: Y015
+
+@_typing.final
+class GroupPause(_message.Message):
+    """Times are in milliseconds since the Unix epoch."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    SINCE_MS_FIELD_NUMBER: _builtins.int
+    UNTIL_MS_FIELD_NUMBER: _builtins.int
+    principal: _builtins.str
+    """Who has paused the group."""
+    since_ms: _builtins.int
+    until_ms: _builtins.int
+    """Absent if it lasts until ResumeGroup."""
+    def __init__(
+        self,
+        *,
+        principal: _builtins.str = ...,
+        since_ms: _builtins.int = ...,
+        until_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_until_ms", b"_until_ms", "until_ms", b"until_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_until_ms", b"_until_ms", "principal", b"principal", "since_ms", b"since_ms", "until_ms", b"until_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__until_ms: _TypeAlias = _typing.Literal["until_ms"]  # noqa: Y015
+    _WhichOneofArgType__until_ms: _TypeAlias = _typing.Literal["_until_ms", b"_until_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__until_ms) -> _WhichOneofReturnType__until_ms | None: ...
+
+Global___GroupPause: _TypeAlias = GroupPause  # noqa: Y015
+
+@_typing.final
+class GroupControls(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAUSE_FIELD_NUMBER: _builtins.int
+    MAX_DELIVERIES_PER_SECOND_FIELD_NUMBER: _builtins.int
+    MAX_IN_PROGRESS_FIELD_NUMBER: _builtins.int
+    IGNORING_MEMBERS_FIELD_NUMBER: _builtins.int
+    max_deliveries_per_second: _builtins.int
+    """Absent without such a limit."""
+    max_in_progress: _builtins.int
+    @_builtins.property
+    def pause(self) -> Global___GroupPause: ...
+    @_builtins.property
+    def ignoring_members(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The ids of the members that get jobs in spite of the pause, a limit, or a purge that the group has not passed yet."""
+
+    def __init__(
+        self,
+        *,
+        pause: Global___GroupPause | None = ...,
+        max_deliveries_per_second: _builtins.int | None = ...,
+        max_in_progress: _builtins.int | None = ...,
+        ignoring_members: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_max_deliveries_per_second", b"_max_deliveries_per_second", "_max_in_progress", b"_max_in_progress", "max_deliveries_per_second", b"max_deliveries_per_second", "max_in_progress", b"max_in_progress", "pause", b"pause"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_max_deliveries_per_second", b"_max_deliveries_per_second", "_max_in_progress", b"_max_in_progress", "ignoring_members", b"ignoring_members", "max_deliveries_per_second", b"max_deliveries_per_second", "max_in_progress", b"max_in_progress", "pause", b"pause"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__max_deliveries_per_second: _TypeAlias = _typing.Literal["max_deliveries_per_second"]  # noqa: Y015
+    _WhichOneofArgType__max_deliveries_per_second: _TypeAlias = _typing.Literal["_max_deliveries_per_second", b"_max_deliveries_per_second"]  # noqa: Y015
+    _WhichOneofReturnType__max_in_progress: _TypeAlias = _typing.Literal["max_in_progress"]  # noqa: Y015
+    _WhichOneofArgType__max_in_progress: _TypeAlias = _typing.Literal["_max_in_progress", b"_max_in_progress"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_deliveries_per_second) -> _WhichOneofReturnType__max_deliveries_per_second | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_in_progress) -> _WhichOneofReturnType__max_in_progress | None: ...
+
+Global___GroupControls: _TypeAlias = GroupControls  # noqa: Y015
 
 @_typing.final
 class DescribeGroupsResponse(_message.Message):
@@ -1061,8 +1187,8 @@ class QueuePartition(_message.Message):
     transaction explains that, and no job's deadline will end it.
     """
     limit: _builtins.str
-    """The limit that keeps ready jobs from idle workers, if any: "ranges", "read-ahead", "unfinished", "memory" or
-    "leases". Later releases may add names.
+    """The limit that keeps ready jobs from idle workers, if any: "ranges", "read-ahead", "unfinished", "memory",
+    "leases", "in-progress" or "rate". Later releases may add names.
     """
     @_builtins.property
     def figures(self) -> Global___QueueFigures: ...
@@ -1286,3 +1412,227 @@ class DeleteGroupsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DeleteGroupsResponse: _TypeAlias = DeleteGroupsResponse  # noqa: Y015
+
+@_typing.final
+class PauseGroupRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    DURATION_MS_FIELD_NUMBER: _builtins.int
+    group_id: _builtins.str
+    duration_ms: _builtins.int
+    """The pause ends by itself after this time, which is at most 366 days. 0: it lasts until ResumeGroup."""
+    def __init__(
+        self,
+        *,
+        group_id: _builtins.str = ...,
+        duration_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["duration_ms", b"duration_ms", "group_id", b"group_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PauseGroupRequest: _TypeAlias = PauseGroupRequest  # noqa: Y015
+
+@_typing.final
+class PauseGroupResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAUSE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def pause(self) -> Global___GroupPause: ...
+    def __init__(
+        self,
+        *,
+        pause: Global___GroupPause | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["pause", b"pause"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["pause", b"pause"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PauseGroupResponse: _TypeAlias = PauseGroupResponse  # noqa: Y015
+
+@_typing.final
+class ResumeGroupRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    group_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        group_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResumeGroupRequest: _TypeAlias = ResumeGroupRequest  # noqa: Y015
+
+@_typing.final
+class ResumeGroupResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ENDED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def ended(self) -> Global___GroupPause:
+        """The pause that has ended. Absent if there was none, also in the repeat of a call that has ended it."""
+
+    def __init__(
+        self,
+        *,
+        ended: Global___GroupPause | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ended", b"ended"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ended", b"ended"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResumeGroupResponse: _TypeAlias = ResumeGroupResponse  # noqa: Y015
+
+@_typing.final
+class LimitGroupRequest(_message.Message):
+    """An absent limit stays as it is, and -1 removes it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    MAX_DELIVERIES_PER_SECOND_FIELD_NUMBER: _builtins.int
+    MAX_IN_PROGRESS_FIELD_NUMBER: _builtins.int
+    group_id: _builtins.str
+    max_deliveries_per_second: _builtins.int
+    """The most jobs that all calls of Pull get in any second, including retries."""
+    max_in_progress: _builtins.int
+    """The most leases at a time. After a crash of the coordinator, earlier jobs may still run beside them."""
+    def __init__(
+        self,
+        *,
+        group_id: _builtins.str = ...,
+        max_deliveries_per_second: _builtins.int | None = ...,
+        max_in_progress: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_max_deliveries_per_second", b"_max_deliveries_per_second", "_max_in_progress", b"_max_in_progress", "max_deliveries_per_second", b"max_deliveries_per_second", "max_in_progress", b"max_in_progress"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_max_deliveries_per_second", b"_max_deliveries_per_second", "_max_in_progress", b"_max_in_progress", "group_id", b"group_id", "max_deliveries_per_second", b"max_deliveries_per_second", "max_in_progress", b"max_in_progress"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__max_deliveries_per_second: _TypeAlias = _typing.Literal["max_deliveries_per_second"]  # noqa: Y015
+    _WhichOneofArgType__max_deliveries_per_second: _TypeAlias = _typing.Literal["_max_deliveries_per_second", b"_max_deliveries_per_second"]  # noqa: Y015
+    _WhichOneofReturnType__max_in_progress: _TypeAlias = _typing.Literal["max_in_progress"]  # noqa: Y015
+    _WhichOneofArgType__max_in_progress: _TypeAlias = _typing.Literal["_max_in_progress", b"_max_in_progress"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_deliveries_per_second) -> _WhichOneofReturnType__max_deliveries_per_second | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__max_in_progress) -> _WhichOneofReturnType__max_in_progress | None: ...
+
+Global___LimitGroupRequest: _TypeAlias = LimitGroupRequest  # noqa: Y015
+
+@_typing.final
+class LimitGroupResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LimitGroupResponse: _TypeAlias = LimitGroupResponse  # noqa: Y015
+
+@_typing.final
+class PlanPurgeRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
+    group_id: _builtins.str
+    topic: _builtins.str
+    """Empty: all topics in which the group has offsets, except those of scheduled functions."""
+    def __init__(
+        self,
+        *,
+        group_id: _builtins.str = ...,
+        topic: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PlanPurgeRequest: _TypeAlias = PlanPurgeRequest  # noqa: Y015
+
+@_typing.final
+class PlanPurgeResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIGURES_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
+    plan: _builtins.bytes
+    """Opaque. Pass it to PurgeGroup."""
+    @_builtins.property
+    def figures(self) -> Global___QueueFigures:
+        """The group's jobs in these topics. The counts are taken a moment after the plan, so they may include newer jobs, and
+        those from an open transaction on, which the purge leaves alone. The age is absent.
+        """
+
+    def __init__(
+        self,
+        *,
+        figures: Global___QueueFigures | None = ...,
+        plan: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["figures", b"figures"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["figures", b"figures", "plan", b"plan"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PlanPurgeResponse: _TypeAlias = PlanPurgeResponse  # noqa: Y015
+
+@_typing.final
+class PurgeGroupRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_ID_FIELD_NUMBER: _builtins.int
+    PLAN_FIELD_NUMBER: _builtins.int
+    group_id: _builtins.str
+    plan: _builtins.bytes
+    """From PlanPurge for this group."""
+    def __init__(
+        self,
+        *,
+        group_id: _builtins.str = ...,
+        plan: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "plan", b"plan"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PurgeGroupRequest: _TypeAlias = PurgeGroupRequest  # noqa: Y015
+
+@_typing.final
+class PurgeGroupResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PurgeGroupResponse: _TypeAlias = PurgeGroupResponse  # noqa: Y015

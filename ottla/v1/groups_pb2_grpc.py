@@ -97,6 +97,31 @@ class GroupServiceStub:
                 request_serializer=ottla_dot_v1_dot_groups__pb2.DeleteGroupsRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_groups__pb2.DeleteGroupsResponse.FromString,
                 _registered_method=True)
+        self.PauseGroup = channel.unary_unary(
+                '/ottla.v1.GroupService/PauseGroup',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.PauseGroupRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.PauseGroupResponse.FromString,
+                _registered_method=True)
+        self.ResumeGroup = channel.unary_unary(
+                '/ottla.v1.GroupService/ResumeGroup',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.ResumeGroupRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.ResumeGroupResponse.FromString,
+                _registered_method=True)
+        self.LimitGroup = channel.unary_unary(
+                '/ottla.v1.GroupService/LimitGroup',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.LimitGroupRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.LimitGroupResponse.FromString,
+                _registered_method=True)
+        self.PlanPurge = channel.unary_unary(
+                '/ottla.v1.GroupService/PlanPurge',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.PlanPurgeRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.PlanPurgeResponse.FromString,
+                _registered_method=True)
+        self.PurgeGroup = channel.unary_unary(
+                '/ottla.v1.GroupService/PurgeGroup',
+                request_serializer=ottla_dot_v1_dot_groups__pb2.PurgeGroupRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_groups__pb2.PurgeGroupResponse.FromString,
+                _registered_method=True)
 
 
 class GroupServiceServicer:
@@ -189,6 +214,49 @@ class GroupServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PauseGroup(self, request, context):
+        """The following calls control a queue while its workers run. Any node takes them, also over HTTP, and errors are gRPC
+        statuses as in MessagingService. They need metadata level 9. If a member would ignore them, such as a Kafka client,
+        they fail with the reason NON_EMPTY_GROUP and name it.
+
+        Hand out no further jobs to Pull, Consume and handlers. Jobs in progress can finish, and no delivery is used up.
+        A pause replaces an earlier one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ResumeGroup(self, request, context):
+        """End a pause. It succeeds with any members, and if the group is not paused.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def LimitGroup(self, request, context):
+        """Change the group's settings max.deliveries.per.second and max.in.progress, as AlterConfigs does. Only Pull follows
+        them. The group need not exist yet.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PlanPurge(self, request, context):
+        """Count the jobs that a purge would finish. It changes nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PurgeGroup(self, request, context):
+        """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
+        The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
+        figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_GroupServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -246,6 +314,31 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     servicer.DeleteGroups,
                     request_deserializer=ottla_dot_v1_dot_groups__pb2.DeleteGroupsRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_groups__pb2.DeleteGroupsResponse.SerializeToString,
+            ),
+            'PauseGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.PauseGroup,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.PauseGroupRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.PauseGroupResponse.SerializeToString,
+            ),
+            'ResumeGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResumeGroup,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.ResumeGroupRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.ResumeGroupResponse.SerializeToString,
+            ),
+            'LimitGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.LimitGroup,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.LimitGroupRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.LimitGroupResponse.SerializeToString,
+            ),
+            'PlanPurge': grpc.unary_unary_rpc_method_handler(
+                    servicer.PlanPurge,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.PlanPurgeRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.PlanPurgeResponse.SerializeToString,
+            ),
+            'PurgeGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.PurgeGroup,
+                    request_deserializer=ottla_dot_v1_dot_groups__pb2.PurgeGroupRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_groups__pb2.PurgeGroupResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -553,6 +646,141 @@ class GroupService:
             '/ottla.v1.GroupService/DeleteGroups',
             ottla_dot_v1_dot_groups__pb2.DeleteGroupsRequest.SerializeToString,
             ottla_dot_v1_dot_groups__pb2.DeleteGroupsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PauseGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.GroupService/PauseGroup',
+            ottla_dot_v1_dot_groups__pb2.PauseGroupRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.PauseGroupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResumeGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.GroupService/ResumeGroup',
+            ottla_dot_v1_dot_groups__pb2.ResumeGroupRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.ResumeGroupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LimitGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.GroupService/LimitGroup',
+            ottla_dot_v1_dot_groups__pb2.LimitGroupRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.LimitGroupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PlanPurge(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.GroupService/PlanPurge',
+            ottla_dot_v1_dot_groups__pb2.PlanPurgeRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.PlanPurgeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PurgeGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.GroupService/PurgeGroup',
+            ottla_dot_v1_dot_groups__pb2.PurgeGroupRequest.SerializeToString,
+            ottla_dot_v1_dot_groups__pb2.PurgeGroupResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -68,6 +68,27 @@ class GroupServiceStub:
     """Count a group's jobs, and list those in progress. Any node takes it, and asks the other live nodes."""
     DeleteGroups: _grpc.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]
     """Delete groups that have no members, together with their offsets and the retry logs in which nothing waits."""
+    PauseGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.PauseGroupRequest, _groups_pb2.PauseGroupResponse]
+    """The following calls control a queue while its workers run. Any node takes them, also over HTTP, and errors are gRPC
+    statuses as in MessagingService. They need metadata level 9. If a member would ignore them, such as a Kafka client,
+    they fail with the reason NON_EMPTY_GROUP and name it.
+
+    Hand out no further jobs to Pull, Consume and handlers. Jobs in progress can finish, and no delivery is used up.
+    A pause replaces an earlier one.
+    """
+    ResumeGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ResumeGroupRequest, _groups_pb2.ResumeGroupResponse]
+    """End a pause. It succeeds with any members, and if the group is not paused."""
+    LimitGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.LimitGroupRequest, _groups_pb2.LimitGroupResponse]
+    """Change the group's settings max.deliveries.per.second and max.in.progress, as AlterConfigs does. Only Pull follows
+    them. The group need not exist yet.
+    """
+    PlanPurge: _grpc.UnaryUnaryMultiCallable[_groups_pb2.PlanPurgeRequest, _groups_pb2.PlanPurgeResponse]
+    """Count the jobs that a purge would finish. It changes nothing."""
+    PurgeGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.PurgeGroupRequest, _groups_pb2.PurgeGroupResponse]
+    """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
+    The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
+    figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+    """
 
 @_typing.type_check_only
 class GroupServiceAsyncStub(GroupServiceStub):
@@ -109,6 +130,27 @@ class GroupServiceAsyncStub(GroupServiceStub):
     """Count a group's jobs, and list those in progress. Any node takes it, and asks the other live nodes."""
     DeleteGroups: _aio.UnaryUnaryMultiCallable[_groups_pb2.DeleteGroupsRequest, _groups_pb2.DeleteGroupsResponse]  # type: ignore[assignment]
     """Delete groups that have no members, together with their offsets and the retry logs in which nothing waits."""
+    PauseGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.PauseGroupRequest, _groups_pb2.PauseGroupResponse]  # type: ignore[assignment]
+    """The following calls control a queue while its workers run. Any node takes them, also over HTTP, and errors are gRPC
+    statuses as in MessagingService. They need metadata level 9. If a member would ignore them, such as a Kafka client,
+    they fail with the reason NON_EMPTY_GROUP and name it.
+
+    Hand out no further jobs to Pull, Consume and handlers. Jobs in progress can finish, and no delivery is used up.
+    A pause replaces an earlier one.
+    """
+    ResumeGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.ResumeGroupRequest, _groups_pb2.ResumeGroupResponse]  # type: ignore[assignment]
+    """End a pause. It succeeds with any members, and if the group is not paused."""
+    LimitGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.LimitGroupRequest, _groups_pb2.LimitGroupResponse]  # type: ignore[assignment]
+    """Change the group's settings max.deliveries.per.second and max.in.progress, as AlterConfigs does. Only Pull follows
+    them. The group need not exist yet.
+    """
+    PlanPurge: _aio.UnaryUnaryMultiCallable[_groups_pb2.PlanPurgeRequest, _groups_pb2.PlanPurgeResponse]  # type: ignore[assignment]
+    """Count the jobs that a purge would finish. It changes nothing."""
+    PurgeGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.PurgeGroupRequest, _groups_pb2.PurgeGroupResponse]  # type: ignore[assignment]
+    """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
+    The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
+    figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+    """
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Consumer groups with the protocol of KIP-848. A group may contain members of this service and members that use the
@@ -213,5 +255,56 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.DeleteGroupsResponse, _abc.Awaitable[_groups_pb2.DeleteGroupsResponse]]:
         """Delete groups that have no members, together with their offsets and the retry logs in which nothing waits."""
+
+    @_abc_1.abstractmethod
+    def PauseGroup(
+        self,
+        request: _groups_pb2.PauseGroupRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_groups_pb2.PauseGroupResponse, _abc.Awaitable[_groups_pb2.PauseGroupResponse]]:
+        """The following calls control a queue while its workers run. Any node takes them, also over HTTP, and errors are gRPC
+        statuses as in MessagingService. They need metadata level 9. If a member would ignore them, such as a Kafka client,
+        they fail with the reason NON_EMPTY_GROUP and name it.
+
+        Hand out no further jobs to Pull, Consume and handlers. Jobs in progress can finish, and no delivery is used up.
+        A pause replaces an earlier one.
+        """
+
+    @_abc_1.abstractmethod
+    def ResumeGroup(
+        self,
+        request: _groups_pb2.ResumeGroupRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_groups_pb2.ResumeGroupResponse, _abc.Awaitable[_groups_pb2.ResumeGroupResponse]]:
+        """End a pause. It succeeds with any members, and if the group is not paused."""
+
+    @_abc_1.abstractmethod
+    def LimitGroup(
+        self,
+        request: _groups_pb2.LimitGroupRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_groups_pb2.LimitGroupResponse, _abc.Awaitable[_groups_pb2.LimitGroupResponse]]:
+        """Change the group's settings max.deliveries.per.second and max.in.progress, as AlterConfigs does. Only Pull follows
+        them. The group need not exist yet.
+        """
+
+    @_abc_1.abstractmethod
+    def PlanPurge(
+        self,
+        request: _groups_pb2.PlanPurgeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_groups_pb2.PlanPurgeResponse, _abc.Awaitable[_groups_pb2.PlanPurgeResponse]]:
+        """Count the jobs that a purge would finish. It changes nothing."""
+
+    @_abc_1.abstractmethod
+    def PurgeGroup(
+        self,
+        request: _groups_pb2.PurgeGroupRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_groups_pb2.PurgeGroupResponse, _abc.Awaitable[_groups_pb2.PurgeGroupResponse]]:
+        """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
+        The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
+        figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+        """
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

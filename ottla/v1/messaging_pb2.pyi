@@ -784,6 +784,7 @@ class Nack(_message.Message):
     DELAY_MS_FIELD_NUMBER: _builtins.int
     REJECT_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    POSTPONE_FIELD_NUMBER: _builtins.int
     ack_id: _builtins.str
     delay_ms: _builtins.int
     """Delay before the record is delivered again. Later records of its key wait for it. 0: a second after the first
@@ -791,6 +792,11 @@ class Nack(_message.Message):
     """
     reject: _builtins.bool
     """Do not deliver it again: make it a dead letter."""
+    postpone: _builtins.bool
+    """The job has not failed, but cannot run now, as after a third party's "429". It waits for delay_ms as after any
+    nack, but `delivery` stays the same, and max_deliveries is not used up. It cannot be combined with reject.
+    It is refused below metadata level 9, because a node before 0.7.0 ignores it and counts the delivery.
+    """
     @_builtins.property
     def reason(self) -> Global___FailureReason:
         """Appears in the next delivery, in the list of retries, and in the dead letter."""
@@ -802,10 +808,11 @@ class Nack(_message.Message):
         delay_ms: _builtins.int = ...,
         reject: _builtins.bool = ...,
         reason: Global___FailureReason | None = ...,
+        postpone: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["reason", b"reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_id", b"ack_id", "delay_ms", b"delay_ms", "reason", b"reason", "reject", b"reject"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_id", b"ack_id", "delay_ms", b"delay_ms", "postpone", b"postpone", "reason", b"reason", "reject", b"reject"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -821,7 +828,7 @@ class FailureReason(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """A short name such as CardDeclined, of at most 100 characters; spaces become underscores. If the consumer gave none,
-    it is Nacked, Rejected, DeadlineMissed, StreamEnded, TooLarge or Expired.
+    it is Nacked, Rejected, Postponed, DeadlineMissed, StreamEnded, TooLarge or Expired.
     """
     message: _builtins.str
     """A dead letter keeps 1,000 characters. While the record waits, name and message keep 500 together."""
@@ -935,8 +942,8 @@ Global___ConsumeResponse: _TypeAlias = ConsumeResponse  # noqa: Y015
 
 @_typing.final
 class PullRequest(_message.Message):
-    """Each nack and each missed deadline raises `delivery`. If the group's coordinator crashes, the leased records are
-    delivered again, and that delivery does not count.
+    """Each missed deadline, and each nack without `postpone`, raises `delivery`. If the group's coordinator crashes, the
+    leased records are delivered again, and that delivery does not count.
 
     An empty response leaves out the partitions of the group's other members, which for some seconds can include its
     former coordinator. If such a member gets a partition, its leases can be acknowledged for 30 s more.
@@ -984,9 +991,9 @@ class PullRequest(_message.Message):
     """0 means 1; at most 10,000. All records of a call have the same deadline."""
     max_wait_ms: _builtins.int
     """How long to wait for the first record. 0: 20,000; at most 50,000. The call's deadline shortens it.
-    The response is empty only if the node has read the partitions and found nothing. If it cannot read them within
-    this time, or within 5 s if that is longer, the call ends with UNAVAILABLE. So does a call that finds
-    nothing while too many others are waiting at the node.
+    The response is empty only if the node has read the partitions and found nothing, or if the group is paused or at
+    one of its limits. If the node cannot read them within this time, or within 5 s if that is longer, the call ends
+    with UNAVAILABLE. So does a call that finds nothing while too many others are waiting at the node.
     """
     ack_deadline_ms: _builtins.int
     """After this time without an acknowledgement the record is delivered to another consumer. 0: 30,000."""

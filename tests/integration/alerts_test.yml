@@ -35,6 +35,11 @@ tests:
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="long-job"}', values: "700+60x30"}
       - {series: 'ottla_consumergroup_ready{consumergroup="long-job"}', values: "0x30"}
       - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="long-job"}', values: "700+60x30"}
+      - {series: 'ottla_consumergroup_paused{consumergroup="paused"}', values: "1x30"}
+      - {series: 'ottla_consumergroup_endless_pause_seconds{consumergroup="paused"}', values: "80000+60x30"}
+      - {series: 'kafka_consumergroup_group_max_lag_seconds{group="paused"}', values: "80000+60x30"}
+      - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="paused"}', values: "80000+60x30"}
+      - {series: 'ottla_consumergroup_retries{consumergroup="paused"}', values: "5x30"}
       - {series: 'ottla_consumergroup_dead_letters{consumergroup="g"}', values: "1x10 0x20"}
       - {series: 'ottla_share_given_up_age_seconds{instance="a",consumergroup="g"}', values: "86100+60x4"}
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "300x30"}
@@ -70,6 +75,7 @@ tests:
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3600x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "1x30"}
       - {series: 'ottla_consumergroup_stuck{consumergroup="g"}', values: "1x30"}
+      - {series: 'ottla_consumergroup_endless_pause_seconds{consumergroup="forgotten"}', values: "86000+60x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x30"}
       - {series: 'ottla_consumergroup_ready{consumergroup="g"}', values: "5x30"}
       - {series: 'ottla_consumergroup_oldest_job_age_seconds{consumergroup="g"}', values: "4000x30"}
@@ -113,6 +119,7 @@ tests:
           - {labels: '{alertname="OttlaBrokerIsDegraded"}', value: 1}
           - {labels: '{alertname="OttlaClockIsWrong"}', value: 1}
           - {labels: '{alertname="OttlaGroupIsStuck"}', value: 1}
+          - {labels: '{alertname="OttlaGroupIsStillPaused"}', value: 1}
           - {labels: '{alertname="OttlaGroupIsBehind"}', value: 1}
           - {labels: '{alertname="OttlaDeliveryLimitReached"}', value: 1}
           - {labels: '{alertname="OttlaHandlersFail"}', value: 1}

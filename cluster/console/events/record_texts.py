@@ -36,6 +36,8 @@ class RecordTexts:
                 return self._describe_config(record)
             case r.ClientQuota():
                 return self._describe_quota(record)
+            case r.GroupControl():
+                return self._describe_control(record)
             case r.BrokerChange() if record.fenced is None:
                 return f"node {record.node_id} is shutting down"
             case r.BrokerChange():
@@ -72,6 +74,12 @@ class RecordTexts:
         # No other key that the controller accepts has a secret value.
         change = f"{record.key} removed" if record.value is None else f"{record.key}={record.value}"
         return f"{record.resource_type.name.lower()} {record.name or '<default>'}: {change}"
+
+    def _describe_control(self, record: r.GroupControl) -> str:
+        if not self._authorizer.allows(self._caller, "DescribeGroups", GROUP, record.group):
+            return HIDDEN
+        pause = "not paused" if record.pause is None else f"paused by {record.pause.principal}"
+        return f"group {record.group}: {pause}{', purged' if record.purged else ''}"
 
     def _describe_quota(self, record: r.ClientQuota) -> str:
         if not self._authorizer.allows(self._caller, "DescribeClientQuotas", CLUSTER, CLUSTER_NAME):

@@ -4,10 +4,12 @@ from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
-from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupSummary, LagTrend
+from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupPauseView, GroupSummary, LagTrend
 from ottla.cluster.metrics.cluster_facts import total_lag
 from ottla.cluster.metrics.dead_letter_counts import WaitingCount
 from ottla.cluster.metrics.positions import PositionState, group_figures, is_stuck, measure, waiting_record
+from ottla.kraft.metadata.group_config import limits_of
+from ottla.kraft.metadata.group_controls import pause_of
 
 STEADY_S = 7
 """Consumers commit every five seconds by default, so a lag varies by the records of this time without any trend."""
@@ -92,6 +94,7 @@ def group_summary(
         progress = lag_progress(lag, produced, consumed, passed_s)
     lag_s = max((partition.lag_s for partition in lags if partition.lag_s is not None), default=None)
     queue = group_figures([partition.queue for partition in lags], has_uncommitted=any(uncommitted.values()))
+    pause, limits = pause_of(state.image, name, state.at_ms), limits_of(state.image, name)
     return GroupSummary(
         name,
         group.state,
@@ -110,4 +113,7 @@ def group_summary(
         waits_for_transaction=any(partition.waits_for_transaction for partition in lags),
         is_share=group.is_share,
         queue=queue,
+        pause=None if pause is None else GroupPauseView(*pause),
+        max_deliveries_per_second=limits.per_second,
+        max_in_progress=limits.in_progress,
     )

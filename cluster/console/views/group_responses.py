@@ -12,6 +12,14 @@ from ottla.retries.core.queue_figures import QueueFigures
 LagTrend = Literal["unknown", "steady", "rising", "falling"]
 
 
+class GroupPauseView(Struct, frozen=True):
+    """Who has paused a group, and when. until_ms: None if the pause lasts until the group is resumed."""
+
+    principal: str
+    since_ms: int
+    until_ms: int | None
+
+
 class GroupSummary(Struct, frozen=True):
     """The figures of one group.
 
@@ -23,6 +31,7 @@ class GroupSummary(Struct, frozen=True):
     group has not committed there. `lag` is then a lower bound, or None instead of 0.
     waits_for_transaction: like `stuck`, but the reason is an open transaction. is_share: it is a share group, and its
     start offsets take the place of committed offsets. queue: None unless it uses Consume, Pull or handlers.
+    pause: None unless it is paused. max_deliveries_per_second, max_in_progress: its limits for Pull, if it has any.
     """
 
     group: str
@@ -45,6 +54,9 @@ class GroupSummary(Struct, frozen=True):
     is_share: bool = False
     queue: QueueFigures | None = None
     may_have_more_dead_letters: bool = False
+    pause: GroupPauseView | None = None
+    max_deliveries_per_second: int | None = None
+    max_in_progress: int | None = None
 
 
 class GroupList(Struct, frozen=True):

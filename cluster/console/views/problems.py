@@ -252,7 +252,10 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
     name, in_url = group.group, quote(group.group, safe="")
     why, page = f"`{command_line('ottla groups describe {}', name)}` says why.", f"/groups/{in_url}"
     behind = counted(group.lag or 0, "record")
-    if group.is_outage:
+    if group.pause is not None:
+        resume = f"`{command_line('ottla groups resume {}', name)}` ends the pause."
+        yield Problem("notice", f"Group {name} was paused by {group.pause.principal}.", resume, page)
+    elif group.is_outage:
         text = f"The handlers of group {name} are failing for many keys."
         yield Problem(
             "critical",

@@ -11,6 +11,7 @@ from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.dead_letter_counts import WaitingCount, dead_letters_of
 from ottla.cluster.metrics.positions import expected_topics
+from ottla.kraft.metadata.group_controls import pause_of
 from ottla.retries import topic_names
 
 
@@ -31,7 +32,8 @@ async def _groups(state: SurveyedCluster, rights: CallerRights) -> dict[str, Gro
         if not rights.sees_group(name):
             continue
         topics = set(filter(rights.sees_topic, {position.topic for position in group.positions}))
-        expected = expected_topics(group.members, group.subscribed, group.positions)
+        is_paused = pause_of(state.image, name, state.at_ms) is not None
+        expected = expected_topics(group.members, group.subscribed, group.positions, is_paused=is_paused)
         lags = [
             position_lag(state, position, expected)
             async for position in in_slices(group.positions, 40)

@@ -4,6 +4,8 @@ import re
 from typing import NamedTuple
 
 _FORM = re.compile(r"node-(\d{1,10})-(\d{1,19})-.{1,64}")
+PULL_PREFIX = "pull-"
+"""Begins the number of the member that serves Pull."""
 
 
 class HostNode(NamedTuple):
@@ -23,3 +25,8 @@ def host_of(member_id: str) -> HostNode | None:
         return None
     match = _FORM.fullmatch(member_id)
     return None if match is None else HostNode(int(match[1]), int(match[2]))
+
+
+def serves_pull(member_id: str) -> bool:
+    """Return whether a member is the one that a coordinator runs for Pull."""
+    return host_of(member_id) is not None and member_id.split("-", 3)[3].startswith(PULL_PREFIX)

@@ -141,6 +141,11 @@ _ROWS = (
     Method("DescribeGroups", guards.describe_groups, max_bytes=LARGE),
     Method("DescribeQueue", guards.one_group),
     Method("DeleteGroups", guards.delete_groups, max_bytes=LARGE),
+    Method("PauseGroup", guards.one_group, http=True),
+    Method("ResumeGroup", guards.one_group, http=True),
+    Method("LimitGroup", guards.one_group, http=True),
+    Method("PlanPurge", guards.one_group, http=True),
+    Method("PurgeGroup", guards.one_group, http=True, max_bytes=MEDIUM),
     # AdminService
     Method("DescribeCluster", UNCHECKED),
     Method("GetMetadata", guards.get_metadata, max_bytes=MEDIUM),

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from uuid import UUID
 
+from ottla.cluster.groups.controls import purge_mark
 from ottla.cluster.groups.topics import compiled
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
@@ -21,6 +22,7 @@ from ottla.cluster.messaging.log_access.lost_records import LostRecords
 from ottla.common.concurrency import wait_for_futures
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
+from ottla.retries.core.control import PartitionControl
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.outage import LASTING
 from ottla.retries.partition_worker import PartitionWorker
@@ -114,6 +116,15 @@ class AssignedPartitions:
         errors = (refusal.to_error() for worker, refusal in self._refusals.items() if not worker.is_ready)
         return next(errors, None) or self.lost.error()
 
+    def follow_purges(self) -> None:
+        """Pass the marks of the newest metadata on to the partitions."""
+        if sum(map(self._follow_purge, self.workers)):
+            self._records.return_unsent()
+
+    def _follow_purge(self, worker: PartitionWorker) -> bool:
+        # A pause is not passed on: records that the engine has released would still reach the client.
+        return worker.control(PartitionControl(purge=purge_mark(self._node.metadata_view.image, *worker.source)))
+
     # Called by the group member.
 
     def membership_confirmed(self) -> None:
@@ -140,6 +151,7 @@ class AssignedPartitions:
                 latest=self.latest,
             )
             worker = PartitionWorker(source, self._settings, owner, self._logs, self._dead_letters, self._clock)
+            self._follow_purge(worker)
             self._workers[partition] = worker
             self._worker_tasks[partition] = self._tasks.create_task(self._run(worker))
         self._changed()

@@ -12,6 +12,8 @@ from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.security.caller import Caller
 from ottla.common.callbacks import Callbacks
 from ottla.common.node_log import get_logger
+from ottla.kraft.metadata.image import MetadataImage, changed_configs
+from ottla.kraft.metadata.records import ResourceType
 
 log = get_logger("consumers")
 
@@ -116,6 +118,15 @@ class ConsumerRegistry:
     def _confirm_memberships(self) -> None:
         for consumer in self._consumers.values():
             consumer.confirm_membership()
+
+    def metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:
+        """Have consumers follow the controls of their groups. A change of a partition can void the mark of a purge."""
+        groups = set(changed_configs(old.configs, new.configs)[ResourceType.GROUP])
+        if old.group_controls is not new.group_controls or old.topics_by_id is not new.topics_by_id:
+            groups.update(old.group_controls, new.group_controls)
+        for consumer in self._consumers.values() if groups else ():
+            if consumer.group in groups:
+                consumer.follow_controls()
 
     def wake(self, member_ids: Iterable[str]) -> None:
         """Wake members because their coordinator has news for them."""

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 from itertools import chain
 
-from ottla.cluster.groups.consumer.host import HostNode
+from ottla.cluster.groups.consumer.host import PULL_PREFIX, HostNode
 from ottla.cluster.messaging.consumers import overruns
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
@@ -18,9 +18,11 @@ from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.nacks import STREAM_ENDED, NegativeAck
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.messaging.consumers.pause_timer import PauseTimer
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.cluster.security.caller import Caller
 from ottla.common.concurrency import wait_for_futures
+from ottla.kraft.metadata.group_config import NO_LIMITS, limits_of
 
 LEAVE_MAX_WAIT_S = 1.0
 """How long a consumer without partitions waits for a slot to leave its group."""
@@ -46,7 +48,7 @@ class HostedConsumer:
         self.changed = asyncio.Event()
         name = f"{node.rng.getrandbits(48):x}"
         node_id, broker_epoch = node.incarnation.node_id, node.incarnation.broker_epoch
-        self.member_id = HostNode(node_id, broker_epoch).member_id(name)
+        self.member_id = HostNode(node_id, broker_epoch).member_id(PULL_PREFIX * options.is_pulled + name)
         """The member's id in its group."""
         self._member = HostedGroupMember(
             node.groups, node.join_limiter, node.service_epoch, caller, self.member_id, options.subscription, node.rng
@@ -70,6 +72,20 @@ class HostedConsumer:
         self.partitions = AssignedPartitions(
             node, options, self._rights, self.member_id, self.commits, self.records, self.changed
         )
+        self.pause = PauseTimer(node.clock, self.changed)
+        self.pull_limits = NO_LIMITS
+        """The group's settings. Only `PulledGroup` applies them."""
+        self.follow_controls()
+
+    def follow_controls(self) -> None:
+        """Apply the group's pause, purge and limits as the newest metadata has them."""
+        image = self._node.metadata_view.image
+        control = image.group_controls.get(self.group)
+        self.pause.follow(None if control is None else control.pause)
+        self.partitions.follow_purges()
+        if self._options.is_pulled:
+            self.pull_limits = limits_of(image, self.group)
+            self.changed.set()
 
     async def run_consumer(self) -> None:
         """Run until `leave`, or until the group refuses the consumer."""
@@ -113,7 +129,14 @@ class HostedConsumer:
     def nack(self, nack: NegativeAck, max_deliveries: int = 0) -> None:
         """Apply a client's nack; 0 stands for the consumer's own limit. Raises InvalidRequestError."""
         delay_ms = nack.delay_ms(parse_ack_id(nack.ack_id).attempt, self._node.rng)
-        self.records.nack(nack.ack_id, delay_ms, nack.reason, reject=nack.reject, max_deliveries=max_deliveries)
+        self.records.nack(
+            nack.ack_id,
+            delay_ms,
+            nack.reason,
+            reject=nack.reject,
+            postpone=nack.postpone,
+            max_deliveries=max_deliveries,
+        )
 
     def leave(self, max_wait_s: float) -> None:
         """Deliver no more records. Leave the group when all are settled, or after `max_wait_s`."""
@@ -151,6 +174,7 @@ class HostedConsumer:
         self.state.apply_event("end")
         self.changed.set()
         self.records.release_records()
+        self.pause.follow(None)
 
     def wake(self) -> None:
         """Send a heartbeat soon, because the coordinator has a change for this member."""
@@ -168,8 +192,11 @@ class HostedConsumer:
             self._rights.require_again(chain(self._options.subscription.topics, assigned), self.partitions.changes)
 
     def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
-        """Return the next records, or none after a drain or leave and while the partitions may have been reassigned."""
-        return self.records.take_records(max_bytes, max_records) if self._may_deliver else []
+        """Return the next records, or none in a pause, after a drain or leave, and while the partitions may have been
+        reassigned.
+        """
+        may_take = self._may_deliver and not self.pause.is_paused
+        return self.records.take_records(max_bytes, max_records) if may_take else []
 
     def certain_partitions(self) -> list[InFlightRecords]:
         """Return the partitions that are read, or none while they may have been reassigned."""
@@ -180,10 +207,21 @@ class HostedConsumer:
         return self.state.phase in ("open", "read-only") and self._node.lease.holds and self._member.is_certain
 
     @property
+    def is_reading(self) -> bool:
+        """Return whether the consumer has claimed all its partitions, and they are certainly its own."""
+        return self._may_deliver and self.partitions.claimed == len(self.partitions.workers)
+
+    @property
+    def knows_all_leases(self) -> bool:
+        """Return whether it has all partitions of its topics, with the leases that their last owner has handed over."""
+        topics = filter(None, map(self._node.metadata_view.image.topic, self._options.subscription.topics))
+        known = sum(partition.knows_its_jobs for partition in self.certain_partitions())
+        return known >= sum(len(topic.partitions) for topic in topics)
+
+    @property
     def is_exhausted(self) -> bool:
         """Return whether the consumer has read all its partitions, and has found no further record to deliver."""
-        partitions = self.partitions
-        return self._may_deliver and partitions.claimed == len(partitions.workers) and self.records.are_exhausted
+        return self.is_reading and self.records.are_exhausted
 
     @property
     def is_settled(self) -> bool:

@@ -46,8 +46,9 @@ class HostedQueues:
                 if partition.knows_its_jobs:
                     offsets = {delivery.record.offset for delivery in consumer.records.with_clients(partition)}
                     work = partition.dispatcher.work(offsets)
-                    if consumer.records.leases is not None and consumer.limit.is_spent:
-                        work = replace(work, limit=QueueLimit.LEASES)
+                    if consumer.records.leases is not None:
+                        limit = QueueLimit.LEASES if consumer.limit.is_spent else self._pulls.reached_limit(name)
+                        work = replace(work, limit=limit or work.limit)
                     groups.setdefault(name, []).append(HostedWork(topic, number, work))
         return groups
 

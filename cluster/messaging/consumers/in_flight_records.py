@@ -51,6 +51,7 @@ class DeliveredRecord(NamedTuple):
     source: SourcePartition
     record: Record
     attempt: int
+    """The number of the delivery, without postponed ones."""
     ack_id: str
     size: int
     """Its memory in bytes. Header values count twice, because a response may have them as bytes and as text."""
@@ -190,6 +191,8 @@ class InFlightRecords:
         max_records, max_bytes = min(max_records, self._limit.free_records), min(max_bytes, self._limit.free_bytes)
         for (offset, attempt, _, alone), record in islice(self._begin_calls(), max_records):
             ack_id, size = format_ack_id(self.name, offset, attempt), size_of(record)
+            if attempt > 1:
+                attempt -= self.dispatcher.postponements(offset)
             for _, value in record.headers:
                 size += len(value or b"")
             # This is what DeliveredRecord(...) does, in a third of the time.
@@ -218,6 +221,9 @@ class InFlightRecords:
             if self._fetched:
                 call, record = self._fetched.popleft()
                 self._fetched_bytes -= size_of(record)
+                if self.dispatcher.end_if_done(call.offset):
+                    withheld += 1
+                    continue
             elif len(self._unfetched) >= UNFETCHED_MAX:
                 break
             elif (new_call := self.dispatcher.begin_call()) is None:
@@ -297,10 +303,20 @@ class InFlightRecords:
         """Return the ids of the records in flight before an offset."""
         return [ack_id for ack_id, delivery in self.deliveries.items() if delivery.record.offset < offset]
 
-    def nack(self, ack_id: str, after_ms: int, reason: FailureReason, *, reject: bool, max_deliveries: int = 0) -> bool:
+    def nack(
+        self,
+        ack_id: str,
+        after_ms: int,
+        reason: FailureReason,
+        *,
+        reject: bool,
+        postpone: bool = False,
+        max_deliveries: int = 0,
+    ) -> bool:
         """Redeliver a record after `after_ms`. With `reject`, or after `max_deliveries`, it becomes a dead letter.
 
-        With 0, the consumer's own limit applies. Returns False if the record is no longer in flight.
+        With 0, the consumer's own limit applies. With `postpone`, the delivery does not count. Returns False if the
+        record is no longer in flight.
         """
         delivery = self.deliveries.get(ack_id)
         if delivery is None:
@@ -309,7 +325,12 @@ class InFlightRecords:
         # In key order, the nack is logged, because another engine may make the next delivery. Pull closes its engine
         # whenever the group is idle.
         failure = Failure(
-            reject, after_ms, must_log=self.dispatcher.by_key, expires_ms=expires_ms, max_attempts=max_deliveries
+            reject,
+            after_ms,
+            must_log=self.dispatcher.by_key,
+            expires_ms=expires_ms,
+            max_attempts=max_deliveries,
+            is_postponed=postpone,
         )
         self.dispatcher.on_failure(delivery.record.offset, reason, failure)
         self._end_delivery(delivery)
@@ -365,18 +386,24 @@ class InFlightRecords:
                     partition=str(self.dispatcher.source),
                     records=len(self.deliveries),
                 )
-        calls = (*self._unfetched, *(call for call, _ in self._fetched))
         in_flight, self.deliveries = self.deliveries, {}
-        self._unfetched.clear()
-        self._fetched.clear()
-        self._fetched_bytes = 0
         self._is_drained = True
-        for call in calls:
-            self.dispatcher.on_cancel(call.offset)
+        self.return_unsent()
         for delivery in in_flight.values():
             self._limit.refund(delivery.size)
             if not self._hand_over_lease(delivery):
                 self.dispatcher.on_cancel(delivery.record.offset)
+
+    def return_unsent(self) -> None:
+        """End the calls that wait for their record or for a client. They do not count as deliveries."""
+        if self._fetching is not None:
+            self._fetching.cancel()
+        calls = (*self._unfetched, *(call for call, _ in self._fetched))
+        self._unfetched.clear()
+        self._fetched.clear()
+        self._fetched_bytes = 0
+        for call in calls:
+            self.dispatcher.on_cancel(call.offset)
 
     def _hand_over_lease(self, delivery: DeliveredRecord) -> bool:
         """End a record's lease here. Returns whether the next owner gets it."""
@@ -400,7 +427,8 @@ class InFlightRecords:
             if (resumed := self.dispatcher.resume_call(offset, leased)) is None:
                 continue
             record, left_ms = resumed
-            delivery = DeliveredRecord(self.dispatcher.source, record, leased.calls, lease.ack_id, size_of(record))
+            number = leased.calls - leased.postponed
+            delivery = DeliveredRecord(self.dispatcher.source, record, number, lease.ack_id, size_of(record))
             self.deliveries[lease.ack_id] = delivery
             self._limit.spend(1, delivery.size)
             # The clock of the last owner may have been ahead.
@@ -465,6 +493,10 @@ class InFlightRecords:
                 await self._changed.wait()
                 self._update_read_limit()
             self._memory.forget(self._consumer, self._changed)
+            if (purged_end := self.dispatcher.skips_to) > self._reader.position:
+                self._reader.rewind(purged_end)
+                self.dispatcher.skip_to(purged_end)
+                self.wake()
             self.dispatcher.feed(self._admitted(await self._reader.advance()))
             self.dispatcher.skip_to(self._reader.position)
             self._resume_leases()

@@ -14,6 +14,7 @@ JITTER = 0.2
 
 NACKED = FailureReason("Nacked", "its consumer has nacked it without a reason")
 REJECTED = FailureReason("Rejected", "its consumer has rejected it without a reason")
+POSTPONED = FailureReason("Postponed", "its consumer has postponed it without a reason")
 STREAM_ENDED = FailureReason("StreamEnded", "its consumer's stream ended before it was acknowledged")
 DEADLINE_MISSED = FailureReason("DeadlineMissed", "not acknowledged before its deadline")
 TOO_LARGE = FailureReason("TooLarge", "it is larger than max_response_bytes")
@@ -27,16 +28,19 @@ class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
     reject: bool
     name: str = ""
     message: str = ""
+    postpone: bool = False
 
     @classmethod
-    def bounded(cls, ack_id: str, after_ms: int, name: str, message: str, *, reject: bool) -> NegativeAck:
+    def bounded(
+        cls, ack_id: str, after_ms: int, name: str, message: str, *, reject: bool, postpone: bool = False
+    ) -> NegativeAck:
         """Cut the reason instead of refusing it: a worker passes on any error, and must still be able to nack."""
-        return cls(ack_id, after_ms, reject, "_".join(name[:NAME_MAX].split()), message[:MESSAGE_MAX])
+        return cls(ack_id, after_ms, reject, "_".join(name[:NAME_MAX].split()), message[:MESSAGE_MAX], postpone)
 
     @property
     def reason(self) -> FailureReason:
         """Return the client's reason, or what it has done if it gave none."""
-        cause = REJECTED if self.reject else NACKED
+        cause = REJECTED if self.reject else POSTPONED if self.postpone else NACKED
         return FailureReason(self.name or cause.exception, self.message) if self.name or self.message else cause
 
     def delay_ms(self, delivery: int, rng: random.Random) -> int:

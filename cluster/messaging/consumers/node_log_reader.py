@@ -104,7 +104,7 @@ class NodeLogReader:
             del fetched
 
     def rewind(self, offset: int) -> None:
-        """Drop what was read from this offset on, and read it again later."""
+        """Drop what was fetched, and continue at this offset."""
         self.position = self._next = offset
         self._unpacker = BatchUnpacker(b"", 0, "")
 

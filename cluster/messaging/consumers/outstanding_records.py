@@ -245,11 +245,20 @@ class OutstandingRecords:
                 partition.wake()
         self.note_progress()
 
-    def nack(self, ack_id: str, after_ms: int, reason: FailureReason, *, reject: bool, max_deliveries: int = 0) -> None:
+    def nack(
+        self,
+        ack_id: str,
+        after_ms: int,
+        reason: FailureReason,
+        *,
+        reject: bool,
+        postpone: bool = False,
+        max_deliveries: int = 0,
+    ) -> None:
         """Deliver a record again after a delay, or make it a dead letter."""
         partition = self._partitions.get(self._key_of(ack_id))
         if partition is None or not partition.nack(
-            ack_id, after_ms, reason, reject=reject, max_deliveries=max_deliveries
+            ack_id, after_ms, reason, reject=reject, postpone=postpone, max_deliveries=max_deliveries
         ):
             self._commits.add_late_ack(ack_id)
         self.note_progress()
@@ -278,6 +287,12 @@ class OutstandingRecords:
         held, self._held = self._held_record(), None
         if held is not None:
             self.return_unprocessed(held.ack_id)
+
+    def return_unsent(self) -> None:
+        """Return all records that were prepared for a response, so that the engines decide about them again."""
+        self.return_held_record()
+        for partition in self._partitions.values():
+            partition.return_unsent()
 
     def abandon(self, reason: FailureReason, *, may_give_up: bool) -> None:
         """Count all records of a disconnected client as delivered, because it did not ack or nack them."""

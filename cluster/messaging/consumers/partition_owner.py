@@ -11,10 +11,13 @@ from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRec
 from ottla.cluster.messaging.log_access.log_continuity import Continuation
 from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange, ReadStart
 from ottla.cluster.services.offsets import OffsetQuery
+from ottla.kraft.metadata.group_controls import purged_end
 from ottla.retries.core.finished_offsets import is_reset
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor
+
+CONFIRM_S = 5.0
 
 
 class NodePartitionOwner:
@@ -53,6 +56,9 @@ class NodePartitionOwner:
         """Return the position to start from, and whether the group has committed it."""
         _, topic, partition = self._source
         position = await self._commits.fetch_committed(topic, partition)
+        if (position is None or is_reset(*position)) and purged_end(self._node.metadata_view.image, *self._source):
+            # A reset removes the mark of a purge before it commits, but this node may not have seen that yet.
+            await self._node.metadata_view.confirm_metadata(CONFIRM_S)
         query = OffsetQuery.LATEST if self._latest else OffsetQuery.EARLIEST
         start = ReadStart(query, -1, Continuation(self._topic_id), self._node.metadata_view.image.offset)
         offsets = await self._node.leaders.call(GetOffsetRange(topic, partition, read_start=start))

@@ -25,6 +25,7 @@ from ottla.cluster.services.metadata_view import MetadataView
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.retries.core.partition_work import QueueLimit
 
 LEASED_RECORDS_MAX = 100_000
 LEASED_BYTES_MAX = 256 << 20
@@ -60,6 +61,10 @@ class PullService:
         """Return `PulledGroup.idle_in_s` in milliseconds, or None if the group is not pulled here."""
         idle_in_s = self._groups[name].idle_in_s if name in self._groups else None
         return None if idle_in_s is None else math.ceil(1000 * idle_in_s)
+
+    def reached_limit(self, name: str) -> QueueLimit | None:
+        """Return `PulledGroup.reached_limit`, or None if the group is not pulled here."""
+        return self._groups[name].reached_limit if name in self._groups else None
 
     async def handle_rpc(self, query: PullQuery) -> PullReply:
         """Answer another node's request for a group that this node coordinates."""

@@ -7,15 +7,20 @@ from contextlib import suppress
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
+from ottla.cluster.messaging.consumers.pull_limiter import PullLimiter
 from ottla.cluster.messaging.consumers.pull_messages import Receive
 from ottla.cluster.messaging.consumers.pulled_jobs import PulledJobs
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.cluster.messaging.log_access.lost_records import REPORT_AFTER_S
 from ottla.common.concurrency import wait_for_event
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.group_config import NO_LIMITS
+from ottla.retries.core.partition_work import QueueLimit
 
 IDLE_S = 30.0
 """After this time without a pull, the group's partitions are released."""
+TICK_S = 0.001
+"""The resolution of the event loop's timers. A shorter wait could end before the time has advanced."""
 WAITING_MAX = 10_000
 """Pulls of a group that may wait at a time. While so many wait, the group has no record for another one."""
 
@@ -58,6 +63,7 @@ class PulledGroup:
         self.closed = asyncio.Event()
         """Set when the partitions are released."""
         self._used_s = self._next_loss_error_s = asyncio.get_running_loop().time()
+        self._limiter = PullLimiter()
 
     @property
     def is_over(self) -> bool:
@@ -97,13 +103,12 @@ class PulledGroup:
         timeout = self._timeouts[pull_id] = asyncio.timeout(wait_s)
         try:
             async with timeout, self._lock:
-                while not (records := self.jobs.lease(request)):
+                while not (records := self._lease(request)):
                     if self._consumer.state.error is not None:
                         raise self._consumer.state.error
                     if self.is_over:
                         raise NotReadYetError(self.options.subscription.group)
-                    self._may_have_records.clear()
-                    await self._may_have_records.wait()
+                    await self._until_it_may_have_records()
         except TimeoutError:
             self._require_exhausted(request.max_bytes)
             return []
@@ -116,6 +121,37 @@ class PulledGroup:
         self._consumer.changed.set()
         return records
 
+    def _lease(self, request: Receive) -> Sequence[DeliveredRecord]:
+        consumer, limits = self._consumer, self._consumer.pull_limits
+        if consumer.pause.is_paused:
+            return ()
+        if limits == NO_LIMITS:
+            return self.jobs.lease(request, request.max_records)
+        limiter, now_s = self._limiter, asyncio.get_running_loop().time()
+        limiter.note_takeover(now_s, is_complete=consumer.knows_all_leases)
+        records = self.jobs.lease(request, limiter.room(limits, len(self.leases), request.max_records, now_s))
+        limiter.note_leased(limits, len(records), now_s)
+        return records
+
+    async def _until_it_may_have_records(self) -> None:
+        self._may_have_records.clear()
+        if self._consumer.pull_limits == NO_LIMITS or self._consumer.pause.is_paused:
+            await self._may_have_records.wait()
+            return
+        now_s = asyncio.get_running_loop().time()
+        check_s = self._limiter.next_check_s(now_s)
+        await wait_for_event(self._may_have_records, None if check_s is None else max(check_s - now_s, TICK_S))
+
+    @property
+    def reached_limit(self) -> QueueLimit | None:
+        """Return which of the group's own limits holds jobs back."""
+        return self._limiter.reached(self._consumer.pull_limits, len(self.leases), asyncio.get_running_loop().time())
+
+    @property
+    def _is_held_back(self) -> bool:
+        """Return whether a pull may get nothing because of a pause or a limit, even if there are jobs."""
+        return self._consumer.is_reading and (self._consumer.pause.is_paused or self.reached_limit is not None)
+
     def last_failures(self, records: Iterable[DeliveredRecord]) -> dict[str, str]:
         """Return why the previous deliveries of the records from `pull` have failed, by ack id."""
         return self._consumer.records.last_failures(records)
@@ -125,7 +161,9 @@ class PulledGroup:
         return self._consumer.records.take_deleted()
 
     def _require_exhausted(self, max_bytes: int) -> None:
-        """Raise the reason why a pull has got no records, unless there are none."""
+        """Raise the reason why a pull has got no records, unless there are none or they are held back."""
+        if self._is_held_back and self._consumer.partitions.refusal() is None:
+            return
         for record in self.jobs.set_aside.values():
             if record.size > max_bytes:
                 raise record_exceeds_response(record, record.size) from None
@@ -172,6 +210,8 @@ class PulledGroup:
             self.jobs.confirm_acks()
             if consumer.state.is_leaving:
                 self.jobs.return_set_aside()
+            elif self.jobs.set_aside:
+                self.jobs.drop_obsolete()
             await self.jobs.expire_leases()
             now_s = loop.time()
             idle_at_s = self._used_s + IDLE_S

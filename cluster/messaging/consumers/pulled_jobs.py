@@ -6,9 +6,10 @@
     queued     it is too large for that pull, or      set aside   lease
                must be leased alone
     queued     a trim deletes it, and it has no copy  dropped     the engine
+    queued     a purge has it                         dropped     the engine
     set aside  a pull accepts its size                leased      lease
     set aside  more than TOO_LARGE_MAX are set aside  failed      lease
-    set aside  a trim deletes it                      dropped     lease
+    set aside  a trim deletes it, or a purge has it   dropped     lease, drop_obsolete
     set aside  the member leaves                      queued      return_set_aside
     leased     extend                                 leased      extend
     leased     the response was lost                  queued      return_unprocessed
@@ -18,6 +19,7 @@
     moving     the next owner serves Pull             leased      InFlightRecords._resume_leases
     moving     otherwise, its deadline passes         queued      the next owner's engine
     failed     its delay is over                      queued      the engine
+    failed     a purge has it                         dropped     the engine
     failed     it was rejected, or is at its limit    given up    the engine
     leased     ack                                    committing  acknowledge
     any other  a late ack                             committing  acknowledge, unless the job is given up
@@ -66,14 +68,14 @@ class PulledJobs:
         self._committing: dict[str, asyncio.Future[bool]] = {}
         """By ack id. The result says whether the acknowledgement has finished the job."""
 
-    def lease(self, request: Receive) -> Sequence[DeliveredRecord]:
-        """Lease the next records to a pull, if there are any."""
-        while records := self._next(request):
+    def lease(self, request: Receive, max_records: int) -> Sequence[DeliveredRecord]:
+        """Lease the next records to a pull, if there are any. The group's limits may allow fewer than it wants."""
+        while max_records and (records := self._next(request, max_records)):
             # A late ack may have finished some while they were being prepared for another client.
             if records := self._records.end_finished(records):
                 self._grant(request, records)
-                break
-        return records
+                return records
+        return ()
 
     def _grant(self, request: Receive, records: Sequence[DeliveredRecord]) -> None:
         duration_s, worker = request.deadline_ms / 1000, request.caller
@@ -91,15 +93,14 @@ class PulledJobs:
         ]
         self.leases.grant(leases, duration_s)
 
-    def _next(self, request: Receive) -> Sequence[DeliveredRecord]:
+    def _next(self, request: Receive, max_records: int) -> Sequence[DeliveredRecord]:
         max_bytes, max_deliveries = request.max_bytes, request.max_deliveries
-        for ack_id, record in tuple(self.set_aside.items()):
-            if self._records.end_if_obsolete(record):
-                del self.set_aside[ack_id]
-            elif record.size <= max_bytes:
+        self.drop_obsolete()
+        for ack_id, record in self.set_aside.items():
+            if record.size <= max_bytes:
                 return [self.set_aside.pop(ack_id)]
         for _ in range(MAX_TOO_LARGE_PER_STEP):
-            records = self._consumer.take_records(max_bytes, request.max_records)
+            records = self._consumer.take_records(max_bytes, max_records)
             if not records or records[0].size <= max_bytes:
                 return self._isolate_suspects(records, max_deliveries) if records and max_deliveries else records
             self._put_aside(records[0])
@@ -125,6 +126,12 @@ class PulledJobs:
     def _put_aside(self, record: DeliveredRecord) -> None:
         assert record.ack_id not in self.leases, f"{record.ack_id} is leased"
         self.set_aside[record.ack_id] = record
+
+    def drop_obsolete(self) -> None:
+        """Drop the jobs that are set aside, and were finished, deleted or purged meanwhile."""
+        for ack_id, record in tuple(self.set_aside.items()):
+            if self._records.end_if_obsolete(record):
+                del self.set_aside[ack_id]
 
     def return_set_aside(self) -> None:
         """Queue the jobs that are set aside, because the member leaves and no client will acknowledge them."""

@@ -1,4 +1,4 @@
-"""Describes changes of ACLs, users and settings, and deletions of topics, for the audit log. Pure."""
+"""Describes changes of ACLs, users, settings and queues, and deletions of topics, for the audit log. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -40,6 +40,8 @@ def _changes(request: q.ControllerRequest, reply: Reply | None) -> Iterator[tupl
             yield from ((AuditKind.TOPIC_DELETED, f"topic:{name}", "") for name in names)
         case q.DeleteRetryLog(name=name):
             yield AuditKind.TOPIC_DELETED, f"topic:{name}", "its group no longer exists"
+        case q.SetGroupPause() | q.MarkPurged():
+            yield _group_change(request)
         case q.AlterConfigs(validate_only=False):
             for change in _accepted(request.changes, reply.changes if isinstance(reply, ConfigsAltered) else None):
                 resource = f"{ResourceType(change.resource.type).name.lower()}:{change.resource.name}"
@@ -51,6 +53,16 @@ def _changes(request: q.ControllerRequest, reply: Reply | None) -> Iterator[tupl
             for alteration in _accepted(request.alterations, results):
                 entity = ",".join(f"{kind}={'<default>' if name is None else name}" for kind, name in alteration.entity)
                 yield AuditKind.SETTING_CHANGED, f"quota:{entity}", _assignments(dict(alteration.ops))
+
+
+def _group_change(request: q.SetGroupPause | q.MarkPurged) -> tuple[AuditKind, str, str]:
+    resource = f"group:{request.group}"
+    if isinstance(request, q.MarkPurged):
+        return AuditKind.GROUP_PURGED, resource, ", ".join(request.topics)
+    if (pause := request.pause) is None:
+        return AuditKind.GROUP_RESUMED, resource, ""
+    length = "until it is resumed" if pause.until_ms is None else f"for {pause.until_ms - pause.since_ms} ms"
+    return AuditKind.GROUP_PAUSED, resource, length
 
 
 def _user_changes(request: q.AlterUserScramCredentials, reply: Reply | None) -> Iterator[tuple[AuditKind, str, str]]:

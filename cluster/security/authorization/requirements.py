@@ -43,6 +43,8 @@ _READ_OFFSETS = Requirement(
     {GROUP: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "A list of all offsets leaves out denied topics."
 )
 _DELETE_OFFSETS = Requirement({GROUP: Operation.DELETE, TOPIC: Operation.READ})
+_CONTROL_GROUP = Requirement({GROUP: Operation.ALTER_CONFIGS})
+_PURGE = Requirement({GROUP: Operation.DELETE}, "A purge changes no topic, so it needs no right on one.")
 _BY_RESOURCE = (
     "For the settings of a topic or group, the client needs the right on that topic or group. For all other settings, "
     "it needs the right on the cluster."
@@ -141,6 +143,11 @@ REQUIRED: Mapping[str, Requirement] = {
         "With DESCRIBE on the cluster, the list has all groups. Without it, denied groups are left out.",
     ),
     "DeleteGroups": Requirement({GROUP: Operation.DELETE}),
+    "PauseGroup": _CONTROL_GROUP,
+    "ResumeGroup": _CONTROL_GROUP,
+    "LimitGroup": _CONTROL_GROUP,
+    "PlanPurge": _PURGE,
+    "PurgeGroup": _PURGE,
     "ShareGroupHeartbeat": Requirement({GROUP: Operation.READ, TOPIC: Operation.DESCRIBE}),
     "ShareFetch": _COMMIT,
     "ShareAcknowledge": _COMMIT,

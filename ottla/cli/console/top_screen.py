@@ -145,7 +145,7 @@ def _tables(overview: Overview) -> Iterable[RenderableType]:
             str(group.members),
             _lag(group.lag, is_whole=not group.unknown_lags),
             _shown(group.lag_s, "{:,.0f} s"),
-            "stuck" if group.stuck else group.trend,
+            "paused" if group.pause else "stuck" if group.stuck else group.trend,
         )
         for group in overview.slowest_groups
     ]

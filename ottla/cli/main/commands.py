@@ -52,7 +52,13 @@ SUBCOMMANDS = {
         "trim": "trim:trim",
         "copy": "copy_topic:copy",
     },
-    "groups": {"remove-member": "remove_member:remove_member", "reset-offsets": "reset_offsets:reset_offsets"},
+    "groups": {
+        "pause": "group_controls:pause",
+        "resume": "group_controls:resume",
+        "purge": "group_controls:purge",
+        "remove-member": "remove_member:remove_member",
+        "reset-offsets": "reset_offsets:reset_offsets",
+    },
     "cluster": {
         "configs": "configs:broker_configs",
         "check": "check:check",

@@ -1,17 +1,18 @@
 """Requests about consumer groups and share groups."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 import grpc.aio
 
-from ottla.client.administration.calls import AdminCalls
+from ottla.client.administration.calls import TIMEOUT_S, AdminCalls
 from ottla.client.coordinator_link import CoordinatorLink
-from ottla.client.errors import BrokerError, raise_error, refused
+from ottla.client.errors import BrokerError, ClientError, raise_error, refused
 from ottla.client.group_lookup import MAX_WAIT_S
 from ottla.client.group_offsets import CommitAs, GroupOffsets
 from ottla.client.randomness import new_random
 from ottla.client.records import OffsetAndMetadata, TopicPartition
-from ottla.v1 import common_pb2, groups_pb2
+from ottla.common.durations import Duration, DurationError, milliseconds
+from ottla.v1 import common_pb2, groups_pb2, groups_pb2_grpc
 
 
 async def describe_group(calls: AdminCalls, group_id: str) -> groups_pb2.DescribedGroup:
@@ -35,6 +36,54 @@ async def describe_queue(calls: AdminCalls, group_id: str) -> groups_pb2.Describ
         if error.code() is grpc.StatusCode.UNIMPLEMENTED:
             # This node of a cluster that is being upgraded knows no figure yet.
             return groups_pb2.DescribeQueueResponse()
+        raise BrokerError.of_call(error) from error
+
+
+async def pause_group(calls: AdminCalls, group_id: str, duration: Duration | None) -> groups_pb2.GroupPause:
+    duration_ms = 0 if duration is None else milliseconds(duration, "duration")
+    if duration is not None and not duration_ms:
+        raise DurationError(
+            f"duration={duration!r} is too short: use at least 1 ms, or None for a pause without an end"
+        )
+    request = groups_pb2.PauseGroupRequest(group_id=group_id, duration_ms=duration_ms)
+    return (await _control(calls, lambda stub: stub.PauseGroup, request)).pause
+
+
+async def resume_group(calls: AdminCalls, group_id: str) -> groups_pb2.GroupPause | None:
+    response = await _control(calls, lambda stub: stub.ResumeGroup, groups_pb2.ResumeGroupRequest(group_id=group_id))
+    return response.ended if response.HasField("ended") else None
+
+
+async def limit_group(calls: AdminCalls, group_id: str, per_second: int | None, in_progress: int | None) -> None:
+    request = groups_pb2.LimitGroupRequest(
+        group_id=group_id, max_deliveries_per_second=per_second, max_in_progress=in_progress
+    )
+    await _control(calls, lambda stub: stub.LimitGroup, request)
+
+
+async def plan_purge(calls: AdminCalls, group_id: str, topic: str | None) -> groups_pb2.PlanPurgeResponse:
+    if topic == "":
+        # Usually a variable that is not set, and on the wire it would mean all topics.
+        raise ClientError("the topic's name is empty: name one, or leave it out to purge all topics of the group")
+    request = groups_pb2.PlanPurgeRequest(group_id=group_id, topic=topic or "")
+    return await _control(calls, lambda stub: stub.PlanPurge, request)
+
+
+async def purge_group(calls: AdminCalls, group_id: str, plan: groups_pb2.PlanPurgeResponse) -> None:
+    await _control(calls, lambda stub: stub.PurgeGroup, groups_pb2.PurgeGroupRequest(group_id=group_id, plan=plan.plan))
+
+
+async def _control[Request, Reply](
+    calls: AdminCalls,
+    method: Callable[[groups_pb2_grpc.GroupServiceAsyncStub], grpc.aio.UnaryUnaryMultiCallable[Request, Reply]],
+    request: Request,
+) -> Reply:
+    calls.view.check_cluster()
+    try:
+        return await calls.view.ask_groups(
+            lambda stub, timeout: method(stub)(request, timeout=timeout), timeout_s=TIMEOUT_S
+        )
+    except grpc.aio.AioRpcError as error:
         raise BrokerError.of_call(error) from error
 
 

@@ -39,6 +39,9 @@ class AttemptLimit:
 
     def note_failure(self, record: PendingRecord, failure: Failure, health: HandlerHealth, now_ms: int) -> None:
         """Add a failed call to a record's attempts. `excuse` may take it back."""
+        if failure.is_postponed:
+            record.tries = record.tries.after_postponement(now_ms, failure.reason)
+            return
         if failure.store_outage and self._detects_outages:
             # The successes of records that need no store say nothing about this one.
             tries = record.tries.after_failure(now_ms, failure.reason)
@@ -74,7 +77,7 @@ class AttemptLimit:
 
     def must_be_delivered_alone(self, tries: Attempts) -> bool:
         """Return whether a record's next call has to show if it is the one that ends its consumers."""
-        return tries.how == ABANDONED and tries.calls + 1 >= self._attempts
+        return tries.how == ABANDONED and tries.calls - tries.postponed + 1 >= self._attempts
 
     def note_abandon(self, record: PendingRecord, now_ms: int, reason: str, *, alone: bool) -> bool:
         """Add a call whose consumer has ended to a record's attempts. Returns whether the record is given up."""

@@ -41,6 +41,8 @@ class Attempts(NamedTuple):
     """If set, the last call is still running in a client, until `due_ms`. Only a node can resume it."""
     done: bool = False
     """A call has succeeded after it had ended. The record gets no further call, but its key waits for a running one."""
+    postponed: int = 0
+    """How many of the excused calls a client has postponed. Users do not see them as deliveries."""
 
     @property
     def counted(self) -> int:
@@ -61,6 +63,10 @@ class Attempts(NamedTuple):
         """Return the attempts after the handler has raised an exception."""
         failed_ms = now_ms if self.failed_ms < 0 else self.failed_ms
         return self._replace(calls=self.calls + 1, how="", failed_ms=failed_ms, crashes=0, reason=reason)
+
+    def after_postponement(self, now_ms: int, reason: str) -> Attempts:
+        """Return the attempts after a client has postponed the record. `calls` rises, so each ack id is new."""
+        return self.after_failure(now_ms, reason)._replace(excused=self.excused + 1, postponed=self.postponed + 1)
 
     def after_abandon(self, reason: str, *, alone: bool) -> Attempts:
         """Return the attempts after a consumer has ended with the record. That counts only if it had no other one."""

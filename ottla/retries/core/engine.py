@@ -34,6 +34,9 @@ A client of Pull may still work on a record when its call has ended here. If it 
 record is finished, but its key waits for a newer call that is running. A call can also move to the next owner of the
 partition: `on_hand_over` writes it to the retry log, and `resume_call` continues it.
 
+An operator can pause the partition, or purge it (`control.py`). No call begins until `purge_next` has visited the
+records that wait. One that is busy then is finished when its write or its call ends.
+
 These must never happen:
 
 - A record runs before an earlier one of its key is finished, except together with it in one batch.
@@ -57,6 +60,7 @@ from ottla.retries.core.actions import (
 from ottla.retries.core.attempt_limit import AttemptLimit, is_proven
 from ottla.retries.core.attempts import CRASHES_BEFORE_ALONE, Attempts
 from ottla.retries.core.blocking_keys import BlockingKeys
+from ottla.retries.core.control import NO_CONTROL, PartitionControl
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.held_records import HeldRecords
@@ -70,7 +74,7 @@ from ottla.retries.core.key_queue import (
     AfterDeadLetter,
     PendingRecord,
 )
-from ottla.retries.core.key_scheduler import WAITING_MAX, WATCHED_CALLS, HandlerLimits, KeyScheduler
+from ottla.retries.core.key_scheduler import NEVER_MS, WAITING_MAX, WATCHED_CALLS, HandlerLimits, KeyScheduler
 from ottla.retries.core.partition_work import (
     CALLS_MAX,
     LISTING_BYTES,
@@ -149,11 +153,16 @@ class RetryEngine:
         self._blocking = BlockingKeys(self._progress, self._first_attempts, self._moves)
         self.read_limit: QueueLimit | None = None
         """Why the caller may fetch no more records, if it is short of memory."""
+        self._control = NO_CONTROL
+        self._to_purge: deque[int] = deque()  # The offsets that `purge_next` has yet to visit.
 
     # Actions.
 
     def begin_call(self, now_ms: int) -> HandlerCall | None:
         """Return the next call of the handler, if one may begin now."""
+        if self._to_purge or self._control.is_paused:
+            # An attempt that is logged has begun: the next owner would take it for a crash.
+            return self._call(self._attempt_logged.popleft()) if self._attempt_logged else None
         first_attempts, held = self._first_attempts, self._held
         if self._health.is_outage or (held is not None and self._progress.is_full):
             first_attempts.move_all()
@@ -178,6 +187,8 @@ class RetryEngine:
     def next_batch_size(self) -> int:
         """How many records `begin_batch` would return. If there are none, `begin_call` may still return some."""
         if self._records.has_queues or self._health.is_outage or not self._calls.has_slot(1):
+            return 0
+        if self._control.is_paused:
             return 0
         return min(len(self._first_attempts.waiting), self._limits.concurrency)
 
@@ -348,6 +359,9 @@ class RetryEngine:
         offsets, keys, dues_ms = zip(*records, strict=True)
         # `FirstAttempts` is the fast path. It knows no due times, and would let new records starve the retries.
         may_wait = any(dues_ms) or self.waiting_for_retry or self._scheduler.is_serial
+        if offsets[0] < self._control.purge.end:
+            self._to_purge.extend(offsets)
+            may_wait = True
         if not may_wait and offsets[0] > self._retry_state.last_offset and self._progress.fetch_consecutive(offsets):
             self._first_attempts.add_waiting(offsets[0], keys)
             return True
@@ -456,6 +470,60 @@ class RetryEngine:
                 dropped.append(record.offset)
         return dropped
 
+    def on_control(self, control: PartitionControl) -> None:
+        """Apply a pause or a purge. Call `purge_next` while `is_purging`."""
+        before, self._control = self._control, control
+        if control.purge != before.purge:
+            self._first_attempts.move_all()
+            self._to_purge = deque(self._records.offsets_before(control.purge.end))
+
+    @property
+    def is_purging(self) -> bool:
+        """Whether `purge_next` has work."""
+        return bool(self._to_purge)
+
+    def purge_next(self, count: int) -> list[int]:
+        """Visit some records, and finish those that are purged and wait. Returns the offsets of all of them."""
+        offsets = [self._to_purge.popleft() for _ in range(min(count, len(self._to_purge)))]
+        for record in filter(None, map(self._records.get, offsets)):
+            self._finish_if_purged(record)
+        if not self._to_purge:
+            logged, self._attempt_logged = self._attempt_logged, deque()
+            for record in logged:
+                self._on_attempt_logged(record)
+            offsets += (record.offset for record in logged)
+        return offsets
+
+    def _finish_if_purged(self, record: PendingRecord) -> None:
+        # One that is never due is a dead letter that blocks its key.
+        is_waiting = record.state is WAITING and not record.is_busy and record.tries.due_ms != NEVER_MS
+        if is_waiting and self.is_purged(record.offset):
+            self._finish(record)
+
+    def _on_attempt_logged(self, record: PendingRecord) -> None:
+        if self.is_purged(record.offset):
+            self.on_skip(record.offset)
+        else:
+            self._attempt_logged.append(record)
+
+    def is_purged(self, offset: int) -> bool:
+        """Return whether an unfinished record must get no further call."""
+        return self._control.purge.covers(offset, self._moves.redriven_at.get(offset))
+
+    @property
+    def skips_to(self) -> int:
+        """The offset before which the caller need not fetch records, because they are purged.
+
+        It is 0 while a client may still have one of them from an earlier owner, because its key must wait for that.
+        """
+        end = self._control.purge.end
+        return end if end and self.knows_earlier_calls else 0
+
+    @property
+    def has_purged(self) -> bool:
+        """Whether all purged records are finished, except for those that are busy."""
+        return not self._to_purge and self._progress.was_fetched(self._control.purge.end - 1)
+
     def has_copy(self, offset: int) -> bool:
         """Return whether an unfinished record is in the retry log, or on its way there."""
         return (record := self._records.get(offset)) is not None and record.stage is not IN_MEMORY
@@ -515,7 +583,8 @@ class RetryEngine:
         if health.is_outage:
             limit.excuse(record)
         is_final = failure.non_retryable or record.unwanted
-        if is_final or (not failure.in_batch and limit.is_given_up(record, health, now_ms, failure.undecodable)):
+        may_give_up = not (failure.in_batch or failure.is_postponed)
+        if is_final or (may_give_up and limit.is_given_up(record, health, now_ms, failure.undecodable)):
             self._moves.give_up(record)
             return True
         pause_ms = limit.pause_ms(record, failure)
@@ -587,9 +656,10 @@ class RetryEngine:
         match action:
             case StoreForRetry():
                 self._moves.on_stored(record, RecordLocation(at))
+                self._finish_if_purged(record)
             case StoreAttempt():
                 if action.begins:
-                    self._attempt_logged.append(record)
+                    self._on_attempt_logged(record)
             case ResolveRetry():
                 if action.how is Resolution.CLOSED:
                     record.queue.after_dead_letter = AfterDeadLetter.CLOSED
@@ -610,10 +680,12 @@ class RetryEngine:
         if record is not None and record.place == before:
             record.place = place
 
-    def on_redrive(self, key: bytes | None, redrive: Redrive) -> None:
-        """Apply a record of the retry log that redrives or discards dead letters."""
+    def on_redrive(self, key: bytes | None, redrive: Redrive, at: int) -> None:
+        """Apply a record of the retry log that redrives or discards dead letters. `at` is its offset."""
         self._first_attempts.move_all()
-        self._moves.on_redrive(key, redrive)
+        self._moves.on_redrive(key, redrive, at)
+        if at < self._control.purge.retry_log_end:
+            self._to_purge.extend(redriven.offset for redriven in redrive.back)
 
     def prepare_last_commit(self) -> None:
         """Move the unfinished records to the retry log if a commit could not list the finished ones between them."""

@@ -42,6 +42,10 @@ class QueueLimit(StrEnum):
     """The group's share of a node's memory."""
     LEASES = "leases"
     """The number and size of the records that the clients of Pull have."""
+    IN_PROGRESS = "in-progress"
+    """The group's setting max.in.progress."""
+    RATE = "rate"
+    """The group's setting max.deliveries.per.second."""
 
 
 class RunningCall(NamedTuple):

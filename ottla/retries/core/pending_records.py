@@ -34,6 +34,10 @@ class PendingRecords:
         """Return an unfinished record."""
         return self._records.get(offset)
 
+    def offsets_before(self, end: int) -> list[int]:
+        """Return the offsets of the unfinished records before an offset, in order."""
+        return sorted(offset for offset in self._records if offset < end)
+
     def queue(self, name: bytes | int) -> KeyQueue:
         """Return the queue of a key, or a new one. `name` is as in `KeyQueue`."""
         queue = self._queues.get(name)

@@ -179,3 +179,5 @@ class Failure(NamedTuple):
     """The store for large values was unreachable, so the call is no attempt."""
     max_attempts: int = 0
     """If not 0, it replaces `Retry.attempts` for this call."""
+    is_postponed: bool = False
+    """The client has only asked for a delay, so the call is no attempt."""

@@ -21,7 +21,7 @@ from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.pending_writes import PendingWrites
 from ottla.retries.core.policy import AfterExhaustion
 from ottla.retries.core.redrive import Redrive, RedrivenRecord
-from ottla.retries.core.retry_log_records import Resolution
+from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 from ottla.retries.core.source_progress import SourceProgress
 
@@ -49,6 +49,8 @@ class RecordMoves:
         self._scheduler = scheduler
         self.redriven_dead_letters = set(retry_state.redriven_dead_letters)
         """The numbers of dead letters that were redriven."""
+        self.redriven_at: dict[int, int] = {}
+        """For each unfinished record that was redriven, by its offset: where the retry log has its last redrive."""
 
     def restore(self) -> None:
         """Add the records that wait in the retry log, and schedule them."""
@@ -58,6 +60,8 @@ class RecordMoves:
             record.queue.uses_retry_log = True
             record.stage, record.place, record.dead_letter = IN_RETRY_LOG, waiting.place, waiting.dead_letter
             record.tries, record.unwanted = waiting.tries.for_next_owner(), waiting.unwanted
+            if waiting.dead_letter != FROM_SOURCE:
+                self.redriven_at[record.offset] = waiting.written_at
         for key, read_to in self._retry_state.closed.items():
             queue = self._records.queue(key)
             queue.after_dead_letter = AfterDeadLetter.CLOSED
@@ -148,6 +152,8 @@ class RecordMoves:
             self._progress.release(record.offset)
         if record.pending_redrive is not None:
             self._add_redriven(record.pending_redrive, queue.key)
+        elif self.redriven_at:
+            self.redriven_at.pop(record.offset, None)
         if not queue.records:
             queue.uses_retry_log = False
             self._records.drop_if_unused(queue)
@@ -192,11 +198,12 @@ class RecordMoves:
             # a crash.
             self._writes.resolve(record, Resolution.DEAD)
 
-    def on_redrive(self, key: bytes | None, redrive: Redrive) -> None:
-        """Apply a record of the retry log that redrives or discards dead letters."""
+    def on_redrive(self, key: bytes | None, redrive: Redrive, at: int) -> None:
+        """Apply a record of the retry log that redrives or discards dead letters. `at` is its offset."""
         for redriven in redrive.back:
             if redriven.dead_letter not in self.redriven_dead_letters:
                 self.redriven_dead_letters.add(redriven.dead_letter)
+                self.redriven_at[redriven.offset] = at
                 self._add_redriven(redriven, key)
         for offset, dead_letter in redrive.dropped:
             record = self._records.get(offset)

@@ -63,7 +63,7 @@ class Resolution(StrEnum):
 class RetryLogRecord(NamedTuple):
     """The content of a retry log record. The names of the fields are those of its headers.
 
-    `attempts`, `due_ms`, `how` and the fields from `excused` to `done` are those of `Attempts`. `how` can also
+    `attempts`, `due_ms`, `how` and the fields from `excused` to `postponed` are those of `Attempts`. `how` can also
     be a `Resolution`, or the name of the member that has written the record. The fields in
     `OPTIONAL` are only written if they differ from their defaults.
     """
@@ -86,6 +86,7 @@ class RetryLogRecord(NamedTuple):
     reason: str = ""
     lease: str = ""
     done: int = 0
+    postponed: int = 0
     after: int = -1
     """The source offset of the key's previous record, if its copy or its resolution was not acknowledged yet. A copy
     counts only if that record is in the log, too, and a resolution only if that record no longer waits.
@@ -107,6 +108,7 @@ class RetryLogRecord(NamedTuple):
             reason=self.reason,
             lease=self.lease,
             done=bool(self.done),
+            postponed=self.postponed,
         )
 
     def headers(self) -> list[Header]:
@@ -117,7 +119,7 @@ class RetryLogRecord(NamedTuple):
 
 OPTIONAL = {
     name: RetryLogRecord._field_defaults[name]
-    for name in ("excused", "failed_ms", "crashes", "proven", "reason", "lease", "done", "after", "group")
+    for name in ("excused", "failed_ms", "crashes", "proven", "reason", "lease", "done", "postponed", "after", "group")
 }
 
 
@@ -137,6 +139,7 @@ def attempt_mark(kind: RetryRecordType, offset: int, dead_letter: int, tries: At
         reason=tries.reason,
         lease=tries.lease,
         done=int(tries.done),
+        postponed=tries.postponed,
     )
 
 
@@ -187,6 +190,7 @@ def _mark(fields: Mapping[str, str]) -> RetryLogRecord:
         reason=fields.get("reason", ""),
         lease=fields.get("lease", ""),
         done=int(fields.get("done", 0)),
+        postponed=int(fields.get("postponed", 0)),
         after=int(fields.get("after", -1)),
         group=fields.get("group", ""),
     )

@@ -23,13 +23,15 @@ class RecordLocation(NamedTuple):
 class RetryingRecord:
     """A record of the source that waits in the retry log."""
 
-    __slots__ = ("dead_letter", "key", "offset", "place", "tries", "unwanted")
+    __slots__ = ("dead_letter", "key", "offset", "place", "tries", "unwanted", "written_at")
 
-    def __init__(self, key: bytes | None, mark: RetryLogRecord, place: RecordLocation) -> None:
+    def __init__(self, key: bytes | None, mark: RetryLogRecord, place: RecordLocation, written_at: int) -> None:
         self.offset = mark.offset
         self.key = key
         self.dead_letter = mark.dead_letter
         self.place = place
+        self.written_at = written_at
+        """The offset of its copy or its redrive in the retry log."""
         self.tries = mark.tries
         self.unwanted = False
         """Whether a user has given it up."""
@@ -93,7 +95,7 @@ class RetryLogState:
             case RetryRecordType.RESOLVED:
                 self._resolve(key, mark)
             case RetryRecordType.REDRIVE:
-                self._redrive(key, redrive.read(value))
+                self._redrive(at, key, redrive.read(value))
             case RetryRecordType.RESET:
                 self._reset(value)
 
@@ -129,7 +131,7 @@ class RetryLogState:
             return
         if waiting is None or waiting.dead_letter == mark.dead_letter:
             # The second copy was made so that the first can be deleted.
-            self._waiting[mark.offset] = RetryingRecord(key, mark, RecordLocation(at))
+            self._waiting[mark.offset] = RetryingRecord(key, mark, RecordLocation(at), at)
         self.on_left_source(mark.offset, key, mark.dead_letter)
 
     def on_left_source(self, offset: int, key: bytes | None, dead_letter: int) -> None:
@@ -172,13 +174,15 @@ class RetryLogState:
         if mark.how == Resolution.CLOSED and key is not None:
             self.closed[key] = NOT_YET
 
-    def _redrive(self, key: bytes | None, request: redrive.Redrive) -> None:
+    def _redrive(self, written_at: int, key: bytes | None, request: redrive.Redrive) -> None:
         for offset, dead_letter, at in request.back:
             if dead_letter not in self.redriven_dead_letters:
                 self.redriven_dead_letters.add(dead_letter)
                 self.given_up.pop(offset, None)
                 mark = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=offset, dead_letter=dead_letter)
-                self._waiting[offset] = RetryingRecord(key, mark, RecordLocation(at, among_dead_letters=True))
+                self._waiting[offset] = RetryingRecord(
+                    key, mark, RecordLocation(at, among_dead_letters=True), written_at
+                )
                 self.on_left_source(offset, key, dead_letter)
         for offset, dead_letter in request.dropped:
             waiting = self._waiting.get(offset)

@@ -71,6 +71,7 @@ class ListenerUnderTest:
             AsyncMock(),
             AsyncMock(),
             AsyncMock(),
+            AsyncMock(),
         )
         self.groups = KafkaGroups(handler, HarnessClock(self.harness))
         self.describe = KafkaConsumerGroupDescribe(handler, self)

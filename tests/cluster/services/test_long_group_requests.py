@@ -48,6 +48,7 @@ class Node:
             AsyncMock(),
             AsyncMock(),
             AsyncMock(),
+            AsyncMock(),
         )
 
     def shard(self, _group_id: str) -> Node:

@@ -41,6 +41,11 @@ COMMANDS = {
     "ottla cluster configs": "ottla cluster configs",
     "ottla cluster configs --set cluster.defaults=ottla": ("ottla cluster configs --set cluster.defaults=ottla"),
     "ottla cluster configs --set {}": ("ottla cluster configs --set num.partitions=7"),
+    "ottla groups resume {}": "ottla groups resume billing",
+    "ottla groups list --verbose": "ottla groups list --verbose",
+    "ottla groups reset-offsets {} --all-topics --to-latest": (
+        "ottla groups reset-offsets billing --all-topics --to-latest"
+    ),
     "ottla quorum describe": "ottla quorum describe",
     "ottla quorum recover": "ottla quorum recover",
     "ottla quorum remove {}": "ottla quorum remove 3",

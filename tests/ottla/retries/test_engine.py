@@ -136,7 +136,7 @@ def test_a_redrive_lets_no_record_reach_the_retry_log_before_a_running_one_of_it
     engine = RetryEngine(RETRY, RetryLogState(), 10, "")
     engine.on_fetch([(10, b"a", 0)])
     assert len(begun(engine, 0)) == 1
-    engine.on_redrive(b"a", Redrive([RedrivenRecord(redriven_offset, 0, 0)]))
+    engine.on_redrive(b"a", Redrive([RedrivenRecord(redriven_offset, 0, 0)]), at=0)
     engine.on_fetch([(17, b"a", 0)])
     assert engine.take_actions() == []
     engine.on_failure(10, Failure(False), 0)
@@ -180,8 +180,8 @@ def test_the_records_of_a_closed_key_wait_for_the_one_that_runs() -> None:
     engine = RetryEngine(retry, RetryLogState(), 10, "")
     engine.on_fetch([(10, b"a", 0), (11, b"a", 0)])
     assert len(begun(engine, 0)) == 1
-    engine.on_redrive(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
-    engine.on_redrive(b"a", Redrive(given_up=[5]))
+    engine.on_redrive(b"a", Redrive([RedrivenRecord(5, 0, 0)]), at=0)
+    engine.on_redrive(b"a", Redrive(given_up=[5]), at=0)
     assert (write_all(engine, state), state.has_left_source(10, b"a")) == ([5], False)
     engine.on_success(10)
     assert write_all(engine, state) == [11]
@@ -256,7 +256,7 @@ def test_nothing_of_a_key_is_stored_for_retry_while_one_of_its_records_runs() ->
     engine = RetryEngine(RETRY, RetryLogState(), 10, "")
     engine.on_fetch([(10, b"a", 0), (11, b"a", 0)])
     assert begun(engine, 0) == [HandlerCall(10, 1, None)]
-    engine.on_redrive(b"a", Redrive([RedrivenRecord(5, 0, 0)]))
+    engine.on_redrive(b"a", Redrive([RedrivenRecord(5, 0, 0)]), at=0)
     assert not engine.take_actions(), "a crash now would take 10 for finished"
     engine.on_success(10)
     assert engine.take_actions() == [StoreForRetry(11, UNTRIED)]
@@ -339,8 +339,8 @@ def test_cleaning_the_retry_log_keeps_the_redrive_of_a_busy_record(comes_from: s
         before.read(0, b"a", redrive, redrive_of(0).value())
     engine = RetryEngine(RETRY, before, 7, "")
     engine.on_fetch([(7, b"a", 0)])
-    engine.on_redrive(b"a", Redrive(given_up=[7]))
-    engine.on_redrive(b"a", redrive_of(1))
+    engine.on_redrive(b"a", Redrive(given_up=[7]), at=0)
+    engine.on_redrive(b"a", redrive_of(1), at=0)
     if is_under_new_claim:
         after.read(0, b"a", redrive, redrive_of(1).value())
     cleaned(engine, after)
@@ -353,7 +353,7 @@ def test_cleaning_the_retry_log_keeps_that_a_user_has_given_up_a_running_record(
     retry_state.read(0, b"a", RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=7))
     engine = RetryEngine(RETRY, retry_state, 8, "")
     assert len(begun(engine, 0)) == 1
-    engine.on_redrive(b"a", Redrive(given_up=[7]))
+    engine.on_redrive(b"a", Redrive(given_up=[7]), at=0)
     assert write_all(RetryEngine(RETRY, cleaned(engine, RetryLogState()), 8, ""), RetryLogState()) == [7]
 
 

@@ -49,7 +49,7 @@ def test_batches_are_finished_in_one_step() -> None:
 def test_a_batch_that_was_moved_to_the_queues_meanwhile_is_finished() -> None:
     engine = engine_with("aaba", HandlerLimits(3, together=True))
     offsets = engine.begin_batch(0)
-    engine.on_redrive(b"z", Redrive())
+    engine.on_redrive(b"z", Redrive(), at=0)
     engine.on_batch_success(offsets)
     assert (engine.first_unfinished, begun(engine)) == (3, [3])
 

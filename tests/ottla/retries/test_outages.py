@@ -190,11 +190,11 @@ def test_a_user_ends_the_wait() -> None:
     process = Process(Retry(), [[b"a", b"b"]], lambda *_: Failure())
     process.run(HOUR_MS)
     engine = process.partitions[0].engine
-    engine.on_redrive(None, Redrive(given_up=[0]))
+    engine.on_redrive(None, Redrive(given_up=[0]), at=0)
     process.run(HOUR_MS + 1)
     assert process.dead_letters == [b"a"]
     before = process.tries[b"b"]
-    engine.on_redrive(None, Redrive(retry_now=[1]))
+    engine.on_redrive(None, Redrive(retry_now=[1]), at=0)
     process.run(HOUR_MS + 2)
     assert process.tries[b"b"] == before + 1
 

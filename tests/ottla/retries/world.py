@@ -231,15 +231,15 @@ class Owner:
         world.append(act.key, mark, wanted.value())
         if self._is_fenced():
             return
-        self.engine.on_redrive(act.key, wanted)
+        self.engine.on_redrive(act.key, wanted, len(world.log) - 1)
         self.engine.on_write(act, 0)
 
     def _look(self) -> None:
         """Apply others' redrives from the retry log."""
-        for key, mark, value in self.world.log[self.seen :]:
+        for at, (key, mark, value) in enumerate(self.world.log[self.seen :], self.seen):
             theirs = mark.how != str(self.generation)
             if mark.kind is RetryRecordType.REDRIVE and mark.claim == self.claim and theirs:
-                self.engine.on_redrive(key, read_redrive(value))
+                self.engine.on_redrive(key, read_redrive(value), at)
                 self.redrives += 1
         self.seen = len(self.world.log)
 

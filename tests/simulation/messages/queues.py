@@ -6,13 +6,15 @@ from contextlib import asynccontextmanager
 from typing import Any
 from unittest.mock import Mock
 
+from ottla.client.admin import Admin
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.listeners.grpc.handlers.messaging.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
 from ottla.simulator.cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.simulation.brokers import TOPIC
+from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.clients import Line
 from tests.support.callers import ANYBODY
 from tests.support.listeners import consume_handler, publish_handler, pull_handler
@@ -121,10 +123,23 @@ def deliveries(records: Sequence[pb.ReceivedRecord]) -> dict[str, int]:
 
 
 @asynccontextmanager
-async def job_queue(*published: str, seed: int = 1) -> AsyncIterator[Queue]:
-    queue = Queue(await small_cluster(seed))
+async def job_queue(
+    *published: str, seed: int = 1, metadata_level: int = LATEST_METADATA_LEVEL
+) -> AsyncIterator[Queue]:
+    queue = Queue(await small_cluster(seed, metadata_level))
     if published:
         await queue.publish(*published)
     async with asyncio.timeout(5 * SETTLE_S):
         yield queue
     await queue.cluster.stop()
+
+
+@asynccontextmanager
+async def operated_queue(
+    *published: str, metadata_level: int = LATEST_METADATA_LEVEL
+) -> AsyncIterator[tuple[Queue, Admin]]:
+    async with (
+        job_queue(*published, metadata_level=metadata_level) as queue,
+        Admin(connect_clients(queue.cluster)) as admin,
+    ):
+        yield queue, admin

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.retries.core import dead_letter_records
 from ottla.retries.core.dead_letter_records import DeadLetterRecord
 from ottla.v1 import messaging_pb2 as pb
@@ -99,3 +100,46 @@ async def test_a_long_reason_is_cut() -> None:
         await queue.nack([second], reason=reason, reject=True)
         await asyncio.sleep(1)
         assert await dead_letter_reason(queue) == (name, "é" * 1000)
+
+
+@pytest.mark.parametrize("change", ["none", "stop"])
+@pytest.mark.parametrize("delay_ms", [1, 10_000])
+async def test_postponing_uses_up_no_delivery(delay_ms: int, change: str) -> None:
+    async with job_queue() as queue:
+        await queue.publish("job", "behind", key="k")
+        ack_ids = set()
+        for number in range(6):
+            (record,) = await queue.pull(max_deliveries=2)
+            assert (record.record.value_text, record.delivery) == ("job", 1)
+            ack_ids.add(record.ack_id)
+            await queue.nack([record], delay_ms, postpone=True)
+            if number == 3:
+                await change_coordinator(queue, change)
+        assert len(ack_ids) == 6, "a repeated request must not end a later lease"
+        for delivery in (1, 2):
+            (record,) = await queue.pull(max_deliveries=2)
+            assert (record.record.value_text, record.delivery) == ("job", delivery)
+            await queue.nack([record])
+        assert await queue.work() == ["behind"]
+        (letter,) = await queue.dead_letters()
+        headers = [(header.key, header.value) for header in letter.record.headers]
+        dead = dead_letter_records.read(0, 0, None, None, headers)
+        assert isinstance(dead, DeadLetterRecord)
+        assert dead.reason.attempts == 2
+
+
+@pytest.mark.parametrize("order", [pb.DELIVERY_ORDER_BY_KEY, pb.DELIVERY_ORDER_PIPELINED])
+async def test_a_stream_postpones_its_only_delivery(order: pb.DeliveryOrder.ValueType) -> None:
+    async with job_queue("job") as queue, queue.stream(max_deliveries=1, order=order) as line:
+        (record,) = await next_records(line)
+        for _ in range(5):
+            line.say(pb.ConsumeRequest(nack=[pb.Nack(ack_id=record.ack_id, delay_ms=3000, postpone=True)]))
+            began_s = now_s()
+            (record,) = await next_records(line)
+            assert (record.delivery, now_s() - began_s) == (1, pytest.approx(3.2, abs=0.25))
+
+
+async def test_a_nack_cannot_both_postpone_and_reject() -> None:
+    async with job_queue("job") as queue:
+        with pytest.raises(InvalidRequestError, match="both postpone and reject"):
+            await queue.nack(await queue.pull(), postpone=True, reject=True)

@@ -119,7 +119,7 @@ class KafkaGroupAdmin:
                         group_state=group.state,
                         group_type=group.group_type,
                     )
-                    async for group in in_slices(groups)
+                    async for group, _ in in_slices(groups)
                     if (not states or group.state.lower() in states)
                     and (not types or group.group_type.lower() in types)
                 ]

@@ -14,6 +14,7 @@ from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, NegativeAck
 from ottla.cluster.messaging.consumers.pull_messages import Receive
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup, TooManyPullsError
+from ottla.kraft.metadata.group_config import NO_LIMITS
 from tests.support.callers import ANYBODY
 
 
@@ -42,7 +43,8 @@ class Leaver:
 
 
 def mock_consumer() -> Mock:
-    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer = Mock(changed=asyncio.Event(), state=ConsumerState(), pull_limits=NO_LIMITS)
+    consumer.pause.is_paused = False
     consumer.partitions.lost.error.return_value = None
     consumer.records.leases = Leases(asyncio.get_running_loop().time)
     consumer.records.end_finished = list

@@ -23,6 +23,7 @@ from ottla.cluster.groups.views import ConsumerGroupView
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import described_consumer
+from ottla.cluster.listeners.grpc.handlers.groups.controls import controls_message
 from ottla.cluster.listeners.grpc.handlers.groups.share_groups import delete_start_offsets, described_share_group
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
@@ -168,9 +169,14 @@ class GrpcGroupAdmin:
                 group_id, await self._shares.describe(caller, group_id), self._metadata.image
             )
         group = self._groups.describe(caller, group_id)
-        if isinstance(group, ConsumerGroupView):
-            return described_consumer(group, self._metadata.image)
-        return _described(group)
+        described = (
+            described_consumer(group, self._metadata.image)
+            if isinstance(group, ConsumerGroupView)
+            else _described(group)
+        )
+        if (controls := self._groups.controls(group_id)) is not None:
+            described.controls.CopyFrom(controls_message(controls))
+        return described
 
     async def _delete_groups(self, caller: Caller, group_ids: Sequence[str], wait_s: float) -> pb.DeleteGroupsResponse:
         loop = asyncio.get_running_loop()

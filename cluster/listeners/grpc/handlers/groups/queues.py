@@ -30,7 +30,7 @@ class GrpcQueues:
         lags = await access.visible_items(group.lags, lambda lag: (TOPIC, lag.topic))
         uncommitted = await access.visible_items(group.uncommitted, lambda topic: (TOPIC, topic))
         response = pb.DescribeQueueResponse(
-            figures=_figures(group_figures([lag.queue for lag in lags], has_uncommitted=bool(uncommitted))),
+            figures=figures_message(group_figures([lag.queue for lag in lags], has_uncommitted=bool(uncommitted))),
             pull_member_leaves_in_ms=queue.pulls_end_in_ms,
         )
         if group.dead_letters is not None and access.has_right(TOPIC, topic_names.dead_letters(group_id)):
@@ -41,7 +41,7 @@ class GrpcQueues:
                 topic=lag.topic,
                 partition=lag.partition,
                 lag=lag.lag if lag.lag >= 0 else None,
-                figures=_figures(lag.queue),
+                figures=figures_message(lag.queue),
                 given_up_offsets=lag.given_up,
                 stuck=lag.is_stuck,
                 limit=lag.limit,
@@ -63,7 +63,8 @@ class GrpcQueues:
         return response
 
 
-def _figures(figures: QueueFigures | None) -> pb.QueueFigures | None:
+def figures_message(figures: QueueFigures | None) -> pb.QueueFigures | None:
+    """Convert the figures of a queue to ottla.v1."""
     if figures is None:
         return None
     return pb.QueueFigures(

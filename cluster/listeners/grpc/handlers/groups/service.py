@@ -18,6 +18,7 @@ from ottla.cluster.listeners.grpc.handlers.groups.consumer_groups import (
     heartbeat_response,
     own_times,
 )
+from ottla.cluster.listeners.grpc.handlers.groups.controls import GrpcGroupControls, pause_message
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.listeners.grpc.handlers.groups.share_groups import fetch_start_offsets, reset_start_offsets
 from ottla.cluster.listeners.grpc.handlers.metadata import broker_address
@@ -53,6 +54,7 @@ class GrpcGroups:
         metadata: AdvertisedMetadata,
         admin: GrpcGroupAdmin,
         queues: GrpcQueues,
+        controls: GrpcGroupControls,
     ) -> None:
         self._listener = listener
         self._groups = groups
@@ -62,6 +64,7 @@ class GrpcGroups:
         self._metadata = metadata
         self._admin = admin
         self._queues = queues
+        self._controls = controls
 
     async def FindCoordinator(self, request: pb.FindCoordinatorRequest, call: Call) -> pb.FindCoordinatorResponse:
         """Return the node id and address of the coordinator of each group and transactional id."""
@@ -103,7 +106,9 @@ class GrpcGroups:
             kafka_response = await self._groups.consumer_heartbeat(caller, kafka_request, member)
         except OttlaError as error:
             return pb.ConsumerGroupHeartbeatResponse(error=to_proto(error))
-        return heartbeat_response(kafka_response, self._metadata.image)
+        response = heartbeat_response(kafka_response, self._metadata.image)
+        self._controls.add_to_heartbeat(request.group_id, response)
+        return response
 
     async def WatchMember(
         self, request: pb.WatchMemberRequest, stream: Stream[pb.WatchMemberRequest, pb.WatchMemberResponse]
@@ -209,7 +214,7 @@ class GrpcGroups:
         states = {state.lower() for state in request.states}
         types = {group_type.lower() for group_type in request.types}
         response = pb.ListGroupsResponse()
-        async for group in in_slices(groups):
+        async for group, controls in in_slices(groups):
             if (not states or group.state.lower() in states) and (not types or group.group_type.lower() in types):
                 response.groups.add(
                     group_id=group.group_id,
@@ -218,6 +223,8 @@ class GrpcGroups:
                     type=group.group_type,
                     offset_count=group.offset_count,
                     idle_since_ms=group.idle_since_wall_ms,
+                    pause=None if controls is None else pause_message(controls.pause),
+                    ignoring_member_count=0 if controls is None else len(controls.ignoring),
                 )
         return response
 
@@ -232,6 +239,26 @@ class GrpcGroups:
     async def DeleteGroups(self, request: pb.DeleteGroupsRequest, call: Call) -> pb.DeleteGroupsResponse:
         """Delete groups together with their offsets, and name their topics that stay."""
         return await self._admin.delete_groups(call, list(dict.fromkeys(request.group_ids)))
+
+    async def PauseGroup(self, request: pb.PauseGroupRequest, call: Call) -> pb.PauseGroupResponse:
+        """Hand out no further jobs of a group."""
+        return await self._controls.pause(call.caller, request, call.time_remaining())
+
+    async def ResumeGroup(self, request: pb.ResumeGroupRequest, call: Call) -> pb.ResumeGroupResponse:
+        """End a group's pause."""
+        return await self._controls.resume(call.caller, request, call.time_remaining())
+
+    async def LimitGroup(self, request: pb.LimitGroupRequest, call: Call) -> pb.LimitGroupResponse:
+        """Change the limits of a group that uses Pull."""
+        return await self._controls.limit(call.caller, request, call.time_remaining())
+
+    async def PlanPurge(self, request: pb.PlanPurgeRequest, call: Call) -> pb.PlanPurgeResponse:
+        """Count the jobs that a purge would finish."""
+        return await self._controls.plan_purge(call.caller, request, call.time_remaining())
+
+    async def PurgeGroup(self, request: pb.PurgeGroupRequest, call: Call) -> pb.PurgeGroupResponse:
+        """Finish the jobs of a plan."""
+        return await self._controls.purge(call.caller, request, call.time_remaining())
 
 
 def _instance(message: pb.CommitOffsetsRequest | pb.LeavingMember) -> str | None:

@@ -32,7 +32,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.errors import InvalidRequestError, UnsupportedMetadataLevelError
 from ottla.v1 import messaging_pb2 as pb
 
 log = get_logger("consumers")
@@ -110,6 +110,7 @@ class GrpcConsume:
             self._processing_timers,
             self._leave_limiter,
             self._traffic,
+            self._metadata_view,
         )
         # The stream may stay open for days, so it keeps no request.
         del first, subscription
@@ -174,8 +175,10 @@ class _ConsumeSession:
         processing_timers: CoarseTimers,
         leave_limiter: RoundLimiter,
         traffic: TrafficCounters,
+        metadata_view: MetadataView,
     ) -> None:
         self._consumer = consumer
+        self._metadata_view = metadata_view
         self._stream = stream
         self._text = subscription.text
         self._sends_assignments = subscription.show_assignments
@@ -212,7 +215,7 @@ class _ConsumeSession:
             has_requests = True
             try:
                 self._apply_request(message)
-            except (InvalidRequestError, AuthorizationError) as error:
+            except (InvalidRequestError, UnsupportedMetadataLevelError, AuthorizationError) as error:
                 # The traceback refers to the request.
                 consumer.state.fail(error.with_traceback(None))
                 consumer.changed.set()
@@ -249,7 +252,7 @@ class _ConsumeSession:
         if message.ack_through:
             consumer.records.acknowledge(message.ack_through, through=True)
         for nack in message.nack:
-            consumer.nack(checked_nack(nack))
+            consumer.nack(checked_nack(nack, self._metadata_view.image.metadata_level))
         if self._window is not None and (settled := consumer.limit.free_records - free_before):
             self._window.note_settled(settled)
         if message.drain:

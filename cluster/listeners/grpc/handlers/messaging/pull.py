@@ -135,7 +135,7 @@ class GrpcPull:
             caller,
             request.group,
             list(request.ack),
-            [checked_nack(nack) for nack in request.nack],
+            [checked_nack(nack, self._metadata_view.current_image().metadata_level) for nack in request.nack],
             list(request.extend),
         )
         lost = await self._pulls.settle(settle, _max_wait_s(ACKNOWLEDGE_TIMEOUT_S, time_left_s))

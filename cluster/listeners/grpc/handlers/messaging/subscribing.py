@@ -11,6 +11,7 @@ from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.commands import command_line
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
+from ottla.kraft.metadata.group_controls import require_level
 from ottla.v1 import messaging_pb2 as pb
 
 GROUP_MAX = 200
@@ -59,8 +60,15 @@ async def check_topics(
         )
 
 
-def checked_nack(nack: pb.Nack) -> NegativeAck:
-    """Return a client's nack. Raises InvalidRequestError if its delay is negative or longer than a week."""
+def checked_nack(nack: pb.Nack, metadata_level: int) -> NegativeAck:
+    """Return a client's nack. Raises InvalidRequestError, and UnsupportedMetadataLevelError for `postpone`."""
+    if nack.postpone:
+        # An older node would count the delivery, and could make a healthy job a dead letter.
+        require_level(metadata_level, "Nack.postpone")
+        if nack.reject:
+            raise InvalidRequestError(f"the nack of {nack.ack_id[:100]!r} has both postpone and reject: set only one")
     if not 0 <= nack.delay_ms <= DELAY_MS_MAX:
         raise InvalidRequestError(f"a delay of {nack.delay_ms} ms is invalid: use 0 to {DELAY_MS_MAX} (one week)")
-    return NegativeAck.bounded(nack.ack_id, nack.delay_ms, nack.reason.name, nack.reason.message, reject=nack.reject)
+    return NegativeAck.bounded(
+        nack.ack_id, nack.delay_ms, nack.reason.name, nack.reason.message, reject=nack.reject, postpone=nack.postpone
+    )
