@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from ottla.cluster.console.worker_protocol import WorkerSettings
+from ottla.console_worker.administration.group_controls import GroupControlOperations
 from ottla.console_worker.administration.groups import GroupOperations
 from ottla.console_worker.administration.offsets import OffsetOperations
 from ottla.console_worker.administration.replicas import ReplicaOperations
@@ -29,6 +30,7 @@ def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings, viewer
         TopicOperations(bootstrap),
         ReplicaOperations(bootstrap),
         GroupOperations(bootstrap),
+        GroupControlOperations(bootstrap),
         OffsetOperations(bootstrap),
         RetryOperations(bootstrap, handler_topics, viewer),
         DeadLetterOperations(bootstrap, handler_topics, viewer),

@@ -243,6 +243,27 @@ def test_offsets_are_reset_and_a_group_is_deleted(cluster: LocalCluster, tab: Co
         assert group not in [each.group_id for each in admin.groups()]
 
 
+def test_a_queue_is_paused_purged_and_resumed(cluster: LocalCluster, tab: ConsoleTab, tmp_path: Path) -> None:
+    page = tab.page
+    send_orders(cluster, "letters", [("ann", {"id": "retry", "fail": "later"})])
+    with running_app(tmp_path, cluster, "post", "letters") as app:
+        tab.visit(cluster.node(2).http, "/retries?group=post")
+        expect(rows(page, "Retries")).to_have_count(1)
+        tab.visit(cluster.node(2).http, "/groups/post")
+        open_dialog(page, "Pause").get_by_label("Length").select_option("30 minutes")
+        submit(page.get_by_role("dialog"), "Pause the group")
+        expect(page.get_by_role("main")).to_contain_text("The group was paused by User:ANONYMOUS")
+        expect(page.get_by_role("main")).to_contain_text("This group is paused.")
+        dialog = open_dialog(page, "Purge")
+        click(dialog, "Count the jobs")
+        expect(dialog).to_contain_text("0 ready jobs and 1 waiting retry")
+        tab.check_page()
+        send_orders(cluster, "letters", [("ann", {"id": "newer"})])
+        submit(dialog, "Purge the jobs")
+        submit(open_dialog(page, "Resume"), "Resume the group")
+        app.wait_until_handled(["newer"])
+
+
 def test_retries_and_dead_letters_reach_the_handler(cluster: LocalCluster, tab: ConsoleTab, tmp_path: Path) -> None:
     page, dialog = tab.page, tab.page.get_by_role("dialog")
     failures = {"ann": "later", "bob": "later", "cy": "invalid", "di": "invalid", "ed": "invalid"}

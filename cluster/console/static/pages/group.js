@@ -11,12 +11,14 @@ import { html } from "../ui/preact.js";
 import { useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { DeleteGroup, DeleteOffsets, ResetOffsets } from "./group/actions.js";
+import { PauseGroup, PurgeGroup, ResumeGroup } from "./group/controls.js";
 import { Jobs, QueueFigures } from "./group/queue.js";
 import { behindMs, GroupStatus, statusOf } from "./group/status.js";
 
 const HISTORY_EVERY_MS = 5000;
 const NAMED_MAX = 3;
 const HEADLINES = {
+  Paused: "This group is paused.",
   Stuck: "This group is stuck.",
   "Handlers failing": "The handlers of this group are failing.",
   "No members": "This group has no active consumers.",
@@ -139,7 +141,7 @@ function History({ group, summary }) {
   <//>`;
 }
 
-function Actions({ group, diagnosis }) {
+function Actions({ group, diagnosis, summary }) {
   const topics = [...new Set(diagnosis.positions.map((each) => each.topic))];
   const may = useRights({ group, topic: topics });
   const mayForSome = (name) => (topics.length ? topics.some((each) => may(name, [each])) : may(name));
@@ -147,7 +149,10 @@ function Actions({ group, diagnosis }) {
   const button = (label, View, style) => html`<${DialogButton} label=${label} class=${style}>
     ${(close) => html`<${View} group=${group} diagnosis=${diagnosis} onClose=${close} />`}
   <//>`;
-  return html`${mayForSome("OffsetCommit") && button("Reset offsets", ResetOffsets)}
+  return html`${summary?.pause && may("ResumeGroup") && button("Resume", ResumeGroup)}
+    ${summary?.queue && !summary.pause && may("PauseGroup") && button("Pause", PauseGroup)}
+    ${summary?.queue && may("PurgeGroup") && button("Purge", PurgeGroup)}
+    ${mayForSome("OffsetCommit") && button("Reset offsets", ResetOffsets)}
     ${hasOffsets && mayForSome("OffsetDelete") && button("Delete offsets", DeleteOffsets)}
     ${may("DeleteGroups") && button("Delete", DeleteGroup, "danger")}`;
 }
@@ -176,7 +181,7 @@ export default function Group({ group }) {
     `coordinated by node ${diagnosis.coordinator}`,
   ].filter(Boolean).join(" · ");
   return html`<${Page} title=${group} subtitle=${subtitle} parent=${{ label: "Groups", href: "/groups" }}
-    badges=${summary && html`<${GroupStatus} summary=${summary} />`} actions=${diagnosis && html`<${Actions} group=${group} diagnosis=${diagnosis} />`}>
+    badges=${summary && html`<${GroupStatus} summary=${summary} />`} actions=${diagnosis && html`<${Actions} group=${group} diagnosis=${diagnosis} summary=${summary} />`}>
     <${Loaded} result=${result}>${() => html`<${Reasons} diagnosis=${diagnosis} summary=${summary} rows=${rows} />`}<//>
     ${lag &&
     html`<${MissingNodes} nodes=${lag.missing_nodes}>The lag and its history may be incomplete.<//>

@@ -108,7 +108,7 @@ function Lists({ overview }) {
     { key: "records_in_per_s", label: "In", numeric: true, format: rate, width: "84px" },
     { key: "records_out_per_s", label: "Out", numeric: true, format: rate, width: "88px" },
   ];
-  const trend = (row) => (row.stuck ? html`<${Badge} tone="warning">stuck<//>` : html`<span class="muted">${row.trend === "unknown" ? UNKNOWN : row.trend}</span>`);
+  const trend = (row) => (row.stuck || row.pause ? html`<${Badge} tone="warning">${row.pause ? "paused" : "stuck"}<//>` : html`<span class="muted">${row.trend === "unknown" ? UNKNOWN : row.trend}</span>`);
   const groups = [
     { key: "group", label: "Group", cell: (row) => html`<a href=${path`/groups/${row.group}`}>${row.group}</a>` },
     { key: "lag", label: "Lag", numeric: true, cell: (row) => atLeast(compact(row.lag), row.unknown_lags), width: "76px" },

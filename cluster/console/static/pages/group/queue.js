@@ -16,14 +16,14 @@ const JOB_COLUMNS = [
   { key: "time_left_ms", label: "Time left", numeric: true, format: duration, width: "110px" },
 ];
 
-export function QueueFigures({ group, summary: { queue, dead_letters, may_have_more_dead_letters } }) {
+export function QueueFigures({ group, summary: { queue, dead_letters, may_have_more_dead_letters, max_deliveries_per_second, max_in_progress } }) {
   const { ready, in_progress, retries, oldest_job_s } = queue;
   const link = (page, label) => html`<a href=${withQuery(page, { group })}>${label}</a>`;
   const count = (label, value, note, tone = "", isPartial = false) =>
     html`<${Stat} label=${label} value=${atLeast(number(value), isPartial)} tone=${value ? tone : ""} note=${value === null ? "unknown" : note} />`;
   return html`<${Stats}>
-    ${count("Ready", ready, "jobs that wait for a worker")}
-    ${count("In progress", in_progress, "jobs that workers have")}
+    ${count("Ready", ready, max_deliveries_per_second ? `limited to ${number(max_deliveries_per_second)} per second` : "jobs that wait for a worker")}
+    ${count("In progress", in_progress, max_in_progress ? `limited to ${number(max_in_progress)}` : "jobs that workers have")}
     ${count("Retries", retries, link("/retries", "Show retries"), "warning")}
     ${count("Dead letters", dead_letters, link("/dead-letters", "Show dead letters"), "warning", may_have_more_dead_letters)}
     <${Stat} label="Oldest job" value=${oldest_job_s ? duration(oldest_job_s * 1000) : UNKNOWN}

@@ -6,6 +6,7 @@ const BEHIND_MS = 60_000;
 /** The first that applies counts, so the most serious is first. */
 const STATUSES = [
   ["Stuck", "critical", (group) => group.stuck],
+  ["Paused", "warning", (group) => !!group.pause],
   ["Handlers failing", "critical", (group) => group.is_outage && group.members > 0],
   ["No members", "warning", (group) => !group.members && (group.lag > 0 || group.retries > 0 || group.queue?.ready > 0)],
   ["Open transaction", "warning", (group) => group.waits_for_transaction],
