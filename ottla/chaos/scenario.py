@@ -337,6 +337,8 @@ class JobWorkload(_Section, frozen=True):
     """Jobs per second, besides the backlog of the busy keys and the jobs between it."""
     outage_every: Annotated[float, Meta(ge=1, le=86_400)] = 6
     """The average seconds between two outages, in which the workers nack every job."""
+    control_every: Annotated[float, Meta(ge=0, le=86_400)] = 0
+    """The average seconds between an operator's pauses and purges. Pull also gets limits. 0: there is no operator."""
 
 
 class StorageWorkload(_Section, frozen=True):

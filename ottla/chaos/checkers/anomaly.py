@@ -40,7 +40,7 @@ CHECKS = {
     "app-check": "The app's own function check() raises no exception at the end.",
     "wrong-read": "Compacted, trimmed and tiered topics return what they must keep. Read resumes at its cursor.",
     "lost-update": "Conditional publishes raise a counter by one each, and none that was ABORTED is stored.",
-    "wrong-job": "A queue delivers every job, those of a key in order, and none after its confirmed acknowledgement.",
+    "wrong-job": "A queue delivers every job, by key in order, within its limits, and none that is finished or paused.",
     "stalled-queue": "After ten calm seconds, an idle worker waits at most 2 s for a job, and 1 s for a confirmation.",
     "wrong-restore": "A restore has every earlier record, whole transactions, and the cause of every effect.",
     "unrepaired": "A damaged replica is repaired automatically.",

@@ -7,6 +7,7 @@ from typing import Any
 
 from ottla.chaos.clients.messaging import CALL_TIMEOUT_S, KEEPALIVE_MS, LEASE_S, RETRY_S, SILENCE_S, MessagingClient
 from ottla.chaos.clients.ports import ClientSetup
+from ottla.chaos.jobs.controls import Span
 from ottla.chaos.jobs.tracker import Job, JobTracker
 from ottla.client.errors import ClientError
 from ottla.v1 import messaging_pb2 as pb
@@ -37,6 +38,7 @@ class JobWorker(MessagingClient):
     Args:
         duration_s: Returns how long a job takes.
         nack_delay_s: Returns the delay for a job that fails because of an outage, and 0 while there is none.
+        postpones: Whether it postpones such a job, instead of counting the delivery.
     """
 
     def __init__(
@@ -45,11 +47,14 @@ class JobWorker(MessagingClient):
         tracker: JobTracker,
         duration_s: Callable[[Job], float],
         nack_delay_s: Callable[[], float],
+        *,
+        postpones: bool,
     ) -> None:
         super().__init__(setup)
         self._tracker = tracker
         self._duration_s = duration_s
         self._nack_delay_s = nack_delay_s
+        self._postpones = postpones
         self._now_s = asyncio.get_running_loop().time
 
     async def run_jobs(self) -> None:
@@ -70,15 +75,20 @@ class JobWorker(MessagingClient):
         )
 
         async def work(duration_s: float, jobs: dict[str, Job]) -> None:
+            received_s = self._now_s()
             await asyncio.sleep(duration_s)
             (acks, nacks), sent_s = self._results(jobs), self._now_s()
             # After an error, the leases end, and the jobs return.
             with suppress(ClientError):
-                settle = pb.AcknowledgeRequest(group=self._setup.group, ack=acks, nack=nacks)
+                # Unlike an acknowledgement, an extension proves that the lease has lasted.
+                proofs = acks if duration_s and self._tracker.controls.limits is not None else ()
+                settle = pb.AcknowledgeRequest(group=self._setup.group, ack=acks, nack=nacks, extend=proofs)
                 lost = set((await self._call_with_retries("Acknowledge", settle)).ack_lost)
                 for ack_id in acks:
                     if ack_id not in lost:
                         self._tracker.on_confirm(jobs[ack_id], sent_s, self._now_s())
+                        if proofs:
+                            self._tracker.controls.on_lease(Span(received_s, sent_s))
 
         async with asyncio.TaskGroup() as tasks:
             while True:
@@ -143,7 +153,9 @@ class JobWorker(MessagingClient):
         if delay_s := self._nack_delay_s():
             for job in jobs.values():
                 self._tracker.on_nack(job, self._now_s() + delay_s)
-            return [], [pb.Nack(ack_id=ack_id, delay_ms=round(1000 * delay_s)) for ack_id in jobs]
+            return [], [
+                pb.Nack(ack_id=ack_id, delay_ms=round(1000 * delay_s), postpone=self._postpones) for ack_id in jobs
+            ]
         for job in jobs.values():
             self._tracker.on_acknowledge(job)
         return list(jobs), []

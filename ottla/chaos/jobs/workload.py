@@ -2,6 +2,8 @@
 
 Their backlog alternates with more jobs of other keys than a commit has ranges for, once during the faults and
 once after them. So those jobs finish only if the node moves the busy keys to the retry log.
+
+With `control_every`, an operator also limits, pauses and purges the queue until the faults end (`operator.py`).
 """
 
 import asyncio
@@ -13,6 +15,8 @@ from contextlib import contextmanager
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.workload import wait_while
 from ottla.chaos.errors import ChaosError
+from ottla.chaos.jobs.controls import ControlTracker
+from ottla.chaos.jobs.operator import QueueOperator
 from ottla.chaos.jobs.tracker import JOB_WAIT_S, Job, JobTracker
 from ottla.chaos.jobs.workers import JobPublisher, JobWorker
 from ottla.chaos.recorder import HistoryRecorder
@@ -29,8 +33,11 @@ BUSY_KEYS, BUSY_JOB_S = 30, 3.0
 NACK_DELAYS_S = (0.3, 6.0)
 """One waits in memory, and the other in the retry log."""
 CALM_AFTER_S = 10.0
+LATE_CALL_S = 5.0
 CALM_SYNC_S = (0.001, 0.03)
 """The limits of time cannot hold on the simulator's slowest disks, so they get this speed for the check."""
+CONTROL_DELAYS_S = {"pull": 1.0, "consume": 3.0}
+"""How long a pause or a purge may take. A node that is cut off serves its streams until its lease ends."""
 
 
 class JobClients:
@@ -47,7 +54,9 @@ class JobClients:
         self._target = target
         self._recorder = recorder
         self._rng = random.Random(f"{scenario.seed} jobs")
-        self._tracker = JobTracker()
+        self._tracker = JobTracker(ControlTracker(CONTROL_DELAYS_S[scenario.jobs.call]))
+        self._operator: QueueOperator | None = None
+        self._controlling: asyncio.Task[None] | None = None
         self._keys = (f"order {number}" for number in itertools.count())
         self._bursts = asyncio.Queue[str](2)  # How the busy keys of each begin.
         self._busy_s = BUSY_JOB_S
@@ -56,19 +65,27 @@ class JobClients:
         self._working: list[asyncio.Task[None]] = []
 
     async def create_topic(self, replicas: int, config: Mapping[str, str]) -> None:
-        """Create the topic. Raises ClientError."""
+        """Create the topic, and limit the group. Raises ClientError."""
         await self._target.admin.create_topic(self.topic, PARTITIONS, replicas, {**config, "retention.ms": "-1"})
+        if self._workload.control_every:
+            rng = random.Random(f"{self._seed} jobs operator")
+            self._operator = QueueOperator(self._target.grpc, self.group, self._tracker.controls, rng)
+            if self._workload.call == "pull":
+                await self._operator.set_limits()
 
     def start_jobs(self, tasks: asyncio.TaskGroup) -> None:
         """Start the publisher, the workers and their outages."""
         self._bursts.put_nowait("busy")
         self._producing = [tasks.create_task(self._publish()), tasks.create_task(self._cause_outages())]
         self._working = [tasks.create_task(self._work(number)) for number in range(self._workload.workers)]
+        if self._operator is not None:
+            self._controlling = tasks.create_task(self._operator.run_controls(self._workload.control_every))
 
     async def finish_jobs(self, timeout_s: float) -> None:
         """Check that the calm queue moves, and then that its workers can finish every job."""
         tracker, now_s = self._tracker, asyncio.get_running_loop().time
         with self._usual_speed():
+            await self._end_controls(timeout_s)
             await asyncio.sleep(CALM_AFTER_S)
             tracker.calm_from_s = now_s()
             self._bursts.put_nowait("busy when calm")
@@ -82,10 +99,30 @@ class JobClients:
             task.cancel()
         if tracker.unfinished:
             tracker.mistakes.append(f"{min(tracker.unfinished)} is not finished {timeout_s:g} s after the faults")
+        tracker.mistakes += tracker.controls.exceeded_limits()
+        if tracker.revivals and not self._may_have_lost_records():
+            tracker.mistakes += tracker.revivals
         for text in tracker.mistakes[:1]:
             self._recorder.record_violation("wrong-job", text)
         for text in tracker.stalls[:1]:
             self._recorder.record_violation("stalled-queue", text)
+
+    async def _end_controls(self, timeout_s: float) -> None:
+        if self._operator is None or self._controlling is None:
+            return
+        self._controlling.cancel()
+        try:
+            async with asyncio.timeout(timeout_s + LATE_CALL_S):
+                await self._operator.release()
+                # A pause that was cancelled or has failed may still arrive.
+                await asyncio.sleep(LATE_CALL_S)
+                await self._operator.release()
+        except TimeoutError:
+            self._tracker.mistakes.append(f"the group cannot be resumed {timeout_s:g} s after the faults")
+
+    def _may_have_lost_records(self) -> bool:
+        topics = filter(None, (broker.image.topic(self.topic) for broker in self._target.cluster.brokers()))
+        return any(partition.unclean_epoch for topic in topics for partition in topic.partitions.values())
 
     @contextmanager
     def _usual_speed(self) -> Iterator[None]:
@@ -111,6 +148,8 @@ class JobClients:
                 partition = self._rng.randrange(PARTITIONS)
                 for jobs in self._next_requests():
                     await asyncio.sleep(self._rng.uniform(0, 2 / self._workload.rate))
+                    for job in jobs:
+                        self._tracker.on_send(job, now_s())
                     await publisher.publish_jobs(partition, jobs)
                     for job in jobs:
                         self._tracker.on_publish(job, now_s())
@@ -139,6 +178,7 @@ class JobClients:
             self._tracker,
             lambda job: self._busy_s if job.key.startswith("busy") else 0.0,
             lambda: self._nack_delay_s,
+            postpones=self._operator is not None and number % 2 == 1,
         )
         await worker.connect()
         try:

@@ -41,6 +41,7 @@ KINDS: list[Any] = [
     r.LastRestorePoint,
     r.RestoreState,
     r.ReplicationChosen,
+    r.GroupControl,
 ]
 ids = st.integers(0, 2**31 - 1)
 sets = st.lists(ids, unique=True, max_size=4).map(tuple)
@@ -70,6 +71,8 @@ VALUES = {
         st.builds(r.QuotaPart, st.text(max_size=9), st.none() | st.text(max_size=9)), max_size=2
     ).map(tuple),
     r.CoordinatorEpoch | None: st.none() | st.builds(r.CoordinatorEpoch, ids, ids, ids, ids),
+    r.GroupPause | None: st.none() | st.builds(r.GroupPause, st.text(max_size=9), ids, st.none() | ids),
+    tuple[r.PartitionEnd, ...]: st.lists(st.builds(r.PartitionEnd, st.uuids(), ids, ids, ids), max_size=2).map(tuple),
     float | None: st.none() | st.floats(1, 2**53),
     str | None: st.none() | st.text(max_size=20),
     tuple[int, ...] | None: st.none() | sets,
@@ -123,6 +126,7 @@ def test_the_names_of_record_types_never_change() -> None:
         "restore_point": "LastRestorePoint",
         "restore": "RestoreState",
         "replication_chosen": "ReplicationChosen",
+        "group_control": "GroupControl",
     }
 
 

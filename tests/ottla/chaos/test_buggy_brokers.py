@@ -35,6 +35,8 @@ from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.messaging.conditional.key_scan import KeyScan
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.messaging.consumers.pause_timer import PauseTimer
+from ottla.cluster.messaging.consumers.pull_limiter import PullLimiter
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.partition import LogRead, Partition
@@ -52,9 +54,11 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
 from ottla.retries.core.blocking_keys import BlockingKeys
+from ottla.retries.core.control import PurgeMark
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.core.source_progress import SourceProgress
+from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.retry_log import RetryLog
 from ottla.simulator.disk import SimDisk
 from ottla.storage.compaction import compactor
@@ -344,6 +348,42 @@ def acknowledgements_wait_for_a_slow_retry_log(patch: pytest.MonkeyPatch) -> Non
         await original(*args)
 
     wrap(patch, RetryLog, "until_seen", until_seen)
+
+
+CONTROLLED = replace(QUIET, seconds=12, jobs=JobWorkload(control_every=1), guarantees=Guarantees(20))
+
+
+@found_by(CONTROLLED, "wrong-job")
+def a_pause_holds_no_job_back(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(PauseTimer, "follow", lambda *_: None)
+
+
+@found_by(replace(CONTROLLED, jobs=JobWorkload("consume", control_every=1)), "wrong-job")
+def a_pause_holds_no_streamed_job_back(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(PauseTimer, "follow", lambda *_: None)
+
+
+@found_by(CONTROLLED, "wrong-job")
+def the_rate_counts_each_pull_alone(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(PullLimiter, "note_leased", lambda *_: None)
+
+
+@found_by(CONTROLLED, "wrong-job")
+def earlier_leases_count_for_no_limit(patch: pytest.MonkeyPatch) -> None:
+    wrap(patch, PullLimiter, "room", lambda original, limiter, limits, _, *rest: original(limiter, limits, 0, *rest))
+
+
+@found_by(CONTROLLED, "wrong-job")
+def a_purge_takes_newer_jobs(patch: pytest.MonkeyPatch) -> None:
+    def control(original: Any, dispatcher: Dispatcher, given: Any) -> None:
+        original(dispatcher, given._replace(purge=given.purge._replace(end=given.purge.end + 3)))
+
+    wrap(patch, Dispatcher, "control", control)
+
+
+@found_by(CONTROLLED, "wrong-job")
+def a_purge_leaves_the_jobs_in_memory(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(PurgeMark, "covers", lambda *_: False)
 
 
 @found_by(replace(QUIET, jobs=JobWorkload()), "wrong-job")

@@ -19,7 +19,7 @@ async def test_changes_and_due_times_wake_the_executor_once_although_it_begins_n
     dispatcher = Dispatcher(SourcePartition("g", "t", 0), settings, Mock(), Mock(), Mock(), clock)
     # As at the end of a pause in an outage: the time stays due until a call begins.
     dispatcher._engine, dispatcher._writer = (
-        Mock(next_due_ms=clock.now_ms() + 1000, unblock_ms=NEVER_MS),
+        Mock(next_due_ms=clock.now_ms() + 1000, unblock_ms=NEVER_MS, is_purging=False),
         Mock(run=lambda end: end),
     )
     dispatcher._deleted = Mock()
