@@ -18,10 +18,12 @@ class MemberControls(NamedTuple):
     @classmethod
     def of_response(cls, response: pb.ConsumerGroupHeartbeatResponse) -> MemberControls:
         """Return the controls in a response. A coordinator of an earlier release sends none."""
+        names = {topic.topic_id: topic.topic for topic in response.assignment}
         purges = {
-            TopicPartition(topic.topic, each.partition): PurgeMark(topic.topic_id, each.end, each.retry_log_end)
-            for topic in response.assignment
-            for each in topic.purged
+            TopicPartition(names[each.topic_id], each.partition): PurgeMark(each.topic_id, each.end, each.retry_log_end)
+            for each in response.purged
+            # The assignment leaves out a topic that the member may no longer describe.
+            if each.topic_id in names
         }
         return cls(response.paused, purges)
 

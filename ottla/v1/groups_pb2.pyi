@@ -112,27 +112,21 @@ class AssignedTopic(_message.Message):
     TOPIC_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
-    PURGED_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.str
     """Only in responses. Fetch and commit these partitions with this id."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
-    @_builtins.property
-    def purged(self) -> _containers.RepeatedCompositeFieldContainer[Global___PurgedPartition]:
-        """Only in responses: those of the partitions that were purged."""
-
     def __init__(
         self,
         *,
         topic: _builtins.str = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
         topic_id: _builtins.str = ...,
-        purged: _abc.Iterable[Global___PurgedPartition] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "purged", b"purged", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -144,9 +138,11 @@ class PurgedPartition(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
     RETRY_LOG_END_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.str
     partition: _builtins.int
     end: _builtins.int
     retry_log_end: _builtins.int
@@ -154,13 +150,14 @@ class PurgedPartition(_message.Message):
     def __init__(
         self,
         *,
+        topic_id: _builtins.str = ...,
         partition: _builtins.int = ...,
         end: _builtins.int = ...,
         retry_log_end: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "partition", b"partition", "retry_log_end", b"retry_log_end"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "partition", b"partition", "retry_log_end", b"retry_log_end", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -251,6 +248,7 @@ class ConsumerGroupHeartbeatResponse(_message.Message):
     HEARTBEAT_INTERVAL_MS_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_FIELD_NUMBER: _builtins.int
     PAUSED_FIELD_NUMBER: _builtins.int
+    PURGED_FIELD_NUMBER: _builtins.int
     member_epoch: _builtins.int
     heartbeat_interval_ms: _builtins.int
     """Time until the next heartbeat. It is shorter while a member without its own session_timeout_ms waits for partitions
@@ -268,6 +266,10 @@ class ConsumerGroupHeartbeatResponse(_message.Message):
     def assignment(self) -> _containers.RepeatedCompositeFieldContainer[Global___AssignedTopic]:
         """All partitions that the member may read. It must release all others, and confirm that with a heartbeat."""
 
+    @_builtins.property
+    def purged(self) -> _containers.RepeatedCompositeFieldContainer[Global___PurgedPartition]:
+        """Those of the assigned partitions that were purged."""
+
     def __init__(
         self,
         *,
@@ -276,10 +278,11 @@ class ConsumerGroupHeartbeatResponse(_message.Message):
         heartbeat_interval_ms: _builtins.int = ...,
         assignment: _abc.Iterable[Global___AssignedTopic] | None = ...,
         paused: _builtins.bool = ...,
+        purged: _abc.Iterable[Global___PurgedPartition] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "error", b"error", "heartbeat_interval_ms", b"heartbeat_interval_ms", "member_epoch", b"member_epoch", "paused", b"paused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "error", b"error", "heartbeat_interval_ms", b"heartbeat_interval_ms", "member_epoch", b"member_epoch", "paused", b"paused", "purged", b"purged"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

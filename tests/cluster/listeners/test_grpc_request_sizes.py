@@ -34,6 +34,8 @@ TEXT_BYTES = {
     **dict.fromkeys(("topic", "topics", "names", "PrioritiesEntry.key"), MAX_NAME_LENGTH),
     **dict.fromkeys(("ack", "ack_through", "ack_id", "extend"), ACK_ID_BYTES),
     **dict.fromkeys(("states", "types"), STATE_BYTES),
+    # The ends of 50,000 partitions and of their retry logs.
+    "plan": 100_000 * 40,
     "topic_id": len(str(UUID(int=0))),
 }
 """The strings that cannot have the general maximum."""

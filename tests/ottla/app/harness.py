@@ -15,6 +15,7 @@ from ottla.app.sdk import SdkClock
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError
+from ottla.client.group_controls import MemberControls
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.records.record import Record
@@ -214,6 +215,7 @@ class SimMember:
     """A simulated member of a consumer group."""
 
     is_connected = True
+    controls = MemberControls()
 
     def __init__(self, harness: Harness, process: Process) -> None:
         self._harness = harness

@@ -13,7 +13,7 @@ PAIRS = [(ottla.Producer, sync.Producer), (ottla.Consumer, sync.Consumer), (ottl
 OTHERWISE = {
     "Producer": {"start", "stop", "send", "may_be_too_large", "largest_value", "store_if_large"}
     | {"knows", "learn_of", "send_now", "checked_size", "check_fits", "buffer_full", "trouble"},
-    "Consumer": {"start", "stop", "with_placeholders", "poll_for_loop", "rewind_last_poll"}
+    "Consumer": {"start", "stop", "with_placeholders", "following_controls", "poll_for_loop", "rewind_last_poll"}
     | {"check_has_source", "position_in_topic"},
     "Admin": set(),
 }

@@ -81,7 +81,9 @@ class GrpcGroupControls:
             for number in assigned.partitions:
                 mark = purge_mark(image, group, assigned.topic, number)
                 if mark.topic_id == assigned.topic_id:
-                    assigned.purged.add(partition=number, end=mark.end, retry_log_end=mark.retry_log_end)
+                    response.purged.add(
+                        topic_id=mark.topic_id, partition=number, end=mark.end, retry_log_end=mark.retry_log_end
+                    )
 
 
 def pause_message(pause: GroupPause | None) -> pb.GroupPause | None:
