@@ -41,7 +41,7 @@ CHECKS = {
     "wrong-read": "Compacted, trimmed and tiered topics return what they must keep. Read resumes at its cursor.",
     "wrong-timer": "A cancelled or replaced record never appears, and any other scheduled record or run appears once.",
     "lost-update": "Conditional publishes raise a counter by one each, and none that was ABORTED is stored.",
-    "wrong-job": "A queue delivers every job, those of a key in order, and none after its confirmed acknowledgement.",
+    "wrong-job": "A queue delivers every job, by key in order, within its limits, and none that is finished or paused.",
     "stalled-queue": "After ten calm seconds, an idle worker waits at most 2 s for a job, and 1 s for a confirmation.",
     "wrong-restore": "A restore has every earlier record, whole transactions, and the cause of every effect.",
     "unrepaired": "A damaged replica is repaired automatically.",
