@@ -8,6 +8,9 @@ import typer
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import Group
 from ottla.cli.terminal import as_line, echo
+from ottla.client.admin import Admin
+from ottla.client.errors import BrokerError
+from ottla.client.maintenance.scheduled_counts import ScheduledCounts, scheduled_counts
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.v1.groups_pb2 import GroupPause, QueueFigures
@@ -67,18 +70,31 @@ def purge(
     """
     plan = runner.ask_admin(bootstrap, lambda admin: admin.plan_purge(group, topic))
     counts = _counts(plan.figures)
-    facts = {"group": group, "topic": topic, **counts, "purged": not dry_run}
+    scheduled = runner.ask_admin(bootstrap, lambda admin: _scheduled(admin, group, topic))
+    facts = {"group": group, "topic": topic, **counts, "scheduled": scheduled.total, "purged": not dry_run}
+    staying = [as_line(f"{sentence} A purge leaves them.") for sentence in scheduled.sentences()]
     summary = as_line(f"{group}{f' in {topic}' if topic else ''}: {_counts_text(counts)}")
     if dry_run:
-        reports.report(json, facts, summary)
+        reports.report(json, facts, summary, *staying)
         return
-    echo(summary, err=True)
+    for line in (summary, *staying):
+        echo(line, err=True)
     if exits.may_ask(yes=yes):
         exits.confirm("Finish these jobs without running them?", "nothing was purged")
     elif not yes:
         exits.fail("nothing was purged: add --yes to finish these jobs without running them")
     runner.ask_admin(bootstrap, lambda admin: admin.purge_group(group, plan))
     reports.report(json, facts, as_line(f"{group} is purged: jobs in progress can finish, but are not retried"))
+
+
+async def _scheduled(admin: Admin, group: str, topic: str | None) -> ScheduledCounts:
+    try:
+        return await scheduled_counts(
+            admin, [topic] if topic else [each.topic for each in await admin.group_offsets(group)]
+        )
+    except BrokerError:
+        # The right to purge includes that to describe the group, but its coordinator may just be moving.
+        return ScheduledCounts(None)
 
 
 def pause_as_json(pause: GroupPause) -> dict[str, Any]:

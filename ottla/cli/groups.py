@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Annotated, Any
 
 import typer
@@ -141,6 +142,7 @@ def describe(
     from ottla.cli.groups_output import as_json, print_group
     from ottla.client.group_diagnosis import diagnose
     from ottla.client.group_survey import survey
+    from ottla.client.maintenance.scheduled_counts import scheduled_counts
 
     require_groups(group, all_groups)
     if sum((offsets, members, state)) > 1:
@@ -164,12 +166,17 @@ def describe(
         return diagnoses
 
     diagnoses = runner.ask_admin(bootstrap, work)
+    topics = {facts.group_id: [each.topic_partition.topic for each in facts.partitions] for facts, _ in diagnoses}
+    counts = runner.ask_admin(bootstrap, lambda admin: scheduled_counts(admin, list(chain(*topics.values()))))
+    scheduled = {name: counts.only(read) for name, read in topics.items()}
     if json:
-        reports.print_json([as_json(facts, why) for facts, why in diagnoses])
+        reports.print_json(
+            [as_json(facts, why) | {"scheduled": scheduled[facts.group_id].total} for facts, why in diagnoses]
+        )
         return
     part = "members" if members else "state" if state else "offsets"
     for facts, why in diagnoses:
-        print_group(facts, why, part, verbose=verbose)
+        print_group(facts, [*why, *scheduled[facts.group_id].sentences()], part, verbose=verbose)
 
 
 @app.command()

@@ -315,8 +315,7 @@ def delete(
     """Permanently delete topics and all their records. In a terminal, it asks first."""
     if exits.may_ask(yes=yes):
         whose = "its" if len(topic) == 1 else "their"
-        counts = runner.ask_admin(bootstrap, lambda admin: scheduled_counts(admin, topic)).by_topic
-        waiting = None if counts is None else sum(count.records for count in counts.values())
+        waiting = runner.ask_admin(bootstrap, lambda admin: scheduled_counts(admin, topic)).total
         scheduled = {None: " and any scheduled ones", 0: ""}.get(
             waiting, f" and {counted(waiting or 0, 'scheduled one')}"
         )

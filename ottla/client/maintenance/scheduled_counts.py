@@ -1,7 +1,7 @@
 """Counts scheduled records for the commands that only mention them, and must work without that number."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from ottla.client.admin import Admin
@@ -23,13 +23,24 @@ class ScheduledCounts(NamedTuple):
         """Return how many wait for a topic; None if that is not known."""
         return None if self.by_topic is None else self.by_topic.get(topic, ScheduledCount()).records
 
+    def only(self, topics: Collection[str]) -> ScheduledCounts:
+        """Return the counts of some of the topics."""
+        if self.by_topic is None and topics:
+            return self
+        return ScheduledCounts({topic: count for topic, count in (self.by_topic or {}).items() if topic in topics})
+
+    @property
+    def total(self) -> int | None:
+        """How many wait for all the topics; None if that is not known."""
+        return None if self.by_topic is None else sum(count.records for count in self.by_topic.values())
+
     def sentences(self) -> list[str]:
         """Say what waits; nothing if nothing does."""
         if self.by_topic is None:
             return ["The number of scheduled records is unknown at the moment."]
         return [
             f"{counted(count.records, 'scheduled record waits', 'scheduled records wait')} for {topic}"
-            f"{f', and {count.held} of them held back' if count.held else ''}: `{list_command(topic)}` shows which."
+            f"{f' ({count.held} held back)' if count.held else ''}: see `{list_command(topic)}`."
             for topic, count in self.by_topic.items()
         ]
 
@@ -40,7 +51,7 @@ async def scheduled_counts(admin: Admin, topics: Sequence[str]) -> ScheduledCoun
         return ScheduledCounts({})
     try:
         async with asyncio.timeout(MAX_WAIT_S):
-            return ScheduledCounts({count.topic: count for count in await admin.count_scheduled(topics)})
+            return ScheduledCounts({count.topic: count for count in await admin.count_scheduled(sorted(set(topics)))})
     except ClientError, TimeoutError:
         return ScheduledCounts(None)
 

@@ -80,6 +80,22 @@ def test_the_page_about_workers_builds_a_queue_and_redrives_its_dead_letter(clus
     assert redriven["record"]["keyText"] == "order-2"
 
 
+@pytest.mark.needs("jq")
+def test_the_page_about_controls_does_what_it_says(cluster: LocalCluster) -> None:
+    command = f'ottla() {{ "{sys.executable}" -m ottla "$@" --bootstrap {cluster.bootstrap} 2>&1; }}\n'
+    said = in_shell(cluster.nodes[0], "".join([command, *examples("grpc/control/")]))
+    for expected in (
+        r"mailer +0 +0 +retry",
+        "mailer is paused until",
+        "0 ready jobs, 1 waiting retry",
+        r"remind-4711 +- +4711 +please pay",
+        '"outcome":"SCHEDULED_OUTCOME_CANCELLED"',
+        "digest is due next at",
+        "cancelled 1 record",
+    ):
+        assert re.search(expected, said), said
+
+
 @pytest.mark.usefixtures("orders")
 @pytest.mark.needs("node")
 def test_the_client_of_connect_publishes_and_understands_refusals(cluster: LocalCluster, tmp_path: Path) -> None:
