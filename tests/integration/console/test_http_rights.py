@@ -131,7 +131,8 @@ def test_the_right_to_describe_shows_no_record_and_no_log(admin: OperationsClien
     answers = ask_api(new_user(admin, "watcher", DESCRIBING), NAMES, "GET")
     assert with_records(answers) == []
     denied = {key for key, each in answers.items() if each.status == 403}
-    assert denied == {key for key in answers if "/messages" in key or "/support" in key}
+    # The plan of a purge needs the right to carry it out.
+    assert denied == {key for key in answers if "/messages" in key or "/support" in key or "/purge-plan" in key}
     assert len(with_records(ask_api(admin, NAMES, "GET /groups"))) == 4, "the requests find the records"
 
 
