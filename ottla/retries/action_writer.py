@@ -284,7 +284,7 @@ class ActionWriter:
             case SendToDeadLetters(offset, tries, _, follows, unwanted):
                 reason = self.reasons.get(offset) or _reason(tries.reason, follows=follows, unwanted=unwanted)
                 record = self._buffered.by_offset.get(offset) or await self.fetch(offset)
-                reason = reason._replace(attempts=tries.calls - tries.postponed)
+                reason = reason._replace(attempts=tries.shown)
                 if not follows:
                     self._limited_log.write_given_up(offset, reason.attempts, reason)
                 return await self._dead_letters.send_to_dead_letters(self._source, record, reason, self._topic_id)

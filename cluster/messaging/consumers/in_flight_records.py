@@ -427,8 +427,7 @@ class InFlightRecords:
             if (resumed := self.dispatcher.resume_call(offset, leased)) is None:
                 continue
             record, left_ms = resumed
-            number = leased.calls - leased.postponed
-            delivery = DeliveredRecord(self.dispatcher.source, record, number, lease.ack_id, size_of(record))
+            delivery = DeliveredRecord(self.dispatcher.source, record, leased.shown, lease.ack_id, size_of(record))
             self.deliveries[lease.ack_id] = delivery
             self._limit.spend(1, delivery.size)
             # The clock of the last owner may have been ahead.

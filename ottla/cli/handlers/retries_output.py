@@ -23,7 +23,7 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
                 retry.offset,
                 _partition(retry),
                 as_line(key_text(retry.key)),
-                retry.tries.calls,
+                retry.tries.shown,
                 _next(retry, now_ms),
                 retry.state,
                 retry.behind,
@@ -45,7 +45,7 @@ def format_retry(retry: PendingRetry, record: Record, now_ms: int) -> Iterator[s
     yield f"record     {_partition(retry)}@{retry.offset}, key {as_line(key_text(retry.key))}"
     yield f"state      {retry.state}, next attempt {_next(retry, now_ms)}; later records of its key: {retry.behind}"
     if retry.tries.failed_ms >= 0:
-        yield f"attempts   {retry.tries.calls}, the first failure at {as_time(retry.tries.failed_ms)}"
+        yield f"attempts   {retry.tries.shown}, the first failure at {as_time(retry.tries.failed_ms)}"
         yield f"because    {as_line(retry.tries.reason) or '-'}"
     for name, value in record.headers:
         yield f"header     {as_line(name)}: {as_line(key_text(value))}"
@@ -61,7 +61,7 @@ def facts(retry: PendingRetry, record: Record | None = None) -> dict[str, Any]:
         "partition": retry.topic_partition.partition,
         "offset": retry.offset,
         "key": plain(retry.key),
-        "attempts": tries.calls,
+        "attempts": tries.shown,
         "due_ms": retry.due_ms,
         "failed_ms": tries.failed_ms if tries.failed_ms >= 0 else None,
         "state": retry.state,

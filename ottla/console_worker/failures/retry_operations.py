@@ -230,7 +230,7 @@ class RetryOperations:
             state=retry.state,
             exception=exception,
             message=message[:message_characters_max],
-            attempts=retry.tries.calls,
+            attempts=retry.tries.shown,
             behind=retry.behind,
             failed_ms=retry.tries.failed_ms if retry.tries.failed_ms >= 0 else None,
             due_ms=retry.due_ms,

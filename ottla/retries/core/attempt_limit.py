@@ -77,7 +77,7 @@ class AttemptLimit:
 
     def must_be_delivered_alone(self, tries: Attempts) -> bool:
         """Return whether a record's next call has to show if it is the one that ends its consumers."""
-        return tries.how == ABANDONED and tries.calls - tries.postponed + 1 >= self._attempts
+        return tries.how == ABANDONED and tries.shown + 1 >= self._attempts
 
     def note_abandon(self, record: PendingRecord, now_ms: int, reason: str, *, alone: bool) -> bool:
         """Add a call whose consumer has ended to a record's attempts. Returns whether the record is given up."""

@@ -49,6 +49,11 @@ class Attempts(NamedTuple):
         """The number of calls that count towards the limit."""
         return self.calls - self.excused
 
+    @property
+    def shown(self) -> int:
+        """The number of calls that users see."""
+        return self.calls - self.postponed
+
     def before_call(self, now_ms: int, due_ms: int, *, alone: bool, crashes: int) -> Attempts:
         """Return what to store before the handler is called. It applies if the process ends before the handler."""
         return self._replace(
