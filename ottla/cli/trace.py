@@ -11,10 +11,12 @@ from ottla.cli import params, reports, runner
 from ottla.cli.completion import Topic, group_names
 from ottla.cli.handlers.dead_letters_output import as_time, key_text
 from ottla.cli.terminal import as_line, echo
-from ottla.client.json_records import as_fields, plain
+from ottla.client.json_records import as_fields, plain, scheduled_fields
 from ottla.client.key_trace.log_reading import OUT_OF_BYTES
 from ottla.client.key_trace.results import JobStatus, KeyTrace
 from ottla.client.key_trace.tracer import RECORDS, RECORDS_MAX, SCAN_BYTES
+from ottla.client.maintenance.scheduled_counts import list_command
+from ottla.v1.messaging_pb2 import ScheduledRecord
 
 VALUE_CHARACTERS, FAILURE_CHARACTERS = 60, 200
 """How much is printed. --json has all of it."""
@@ -57,7 +59,7 @@ def trace(
     bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     json: params.Json = False,
 ) -> None:
-    """Show a key's latest records, and their state in each group.
+    """Show a key's latest records, their state in each group, and its scheduled records.
 
     A record is ready, behind another one of its key, in-progress, waiting for a retry, dead, finished, or unknown.
 
@@ -113,11 +115,14 @@ def as_json(traced: KeyTrace) -> dict[str, Any]:
         "older_records": traced.older_records,
         "unsearched": [part._asdict() for part in traced.unsearched],
         "unknown_groups": [each._asdict() for each in traced.unknown_groups],
+        "scheduled": None if traced.scheduled is None else [scheduled_fields(each) for each in traced.scheduled],
+        "more_scheduled": traced.more_scheduled,
+        "scheduled_unknown_because": traced.scheduled_unknown_because,
     }
 
 
 def print_trace(traced: KeyTrace) -> None:
-    """Print the records, their states by group, and what is left out."""
+    """Print the records, their states by group, the scheduled records, and what is left out."""
     if not traced.records:
         where = "the searched part of " * bool(traced.unsearched) + traced.topic
         echo(as_line(f"No record with the key {key_text(traced.key)} was found in {where}."))
@@ -134,13 +139,31 @@ def print_trace(traced: KeyTrace) -> None:
     ]:
         echo()
         reports.print_table(["GROUP", "PARTITION", "OFFSET", "STATE", "DETAIL"], states)
+    if traced.scheduled:
+        echo()
+        columns = ["SCHEDULED FOR", "NAME", "REPEATS", "VALUE", "HELD BACK BECAUSE"]
+        reports.print_table(columns, [_scheduled_row(each) for each in traced.scheduled])
     notes = traced.notes()
     if any(part.reason == OUT_OF_BYTES for part in traced.unsearched):
         notes.append("To search further, raise --scan-mib, or use --partition and --before-offset.")
-    if notes and traced.records:
+    if traced.more_scheduled:
+        notes.append(f"`{list_command(traced.topic)}` with --key and --limit shows them.")
+    if notes and (traced.records or traced.scheduled):
         echo()
     for note in notes:
         echo(as_line(note))
+
+
+def _scheduled_row(scheduled: ScheduledRecord) -> list[str | None]:
+    record = scheduled.record
+    value = _cut(key_text(record.value if record.HasField("value") else None), VALUE_CHARACTERS)
+    return [
+        as_time(scheduled.deliver_at.ToMilliseconds()),
+        scheduled.name or None,
+        f"{scheduled.cron} {scheduled.time_zone}" if scheduled.cron else None,
+        value if scheduled.HasField("record") else "(too large)",
+        scheduled.held_because or None,
+    ]
 
 
 def _explanation(status: JobStatus) -> str | None:

@@ -284,7 +284,9 @@ class Admin:
 
         Each of the result's `records` has `record`, and `groups` with a status by name. Its `state` is "ready",
         "behind", "in-progress", "retry", "dead", "finished" or "unknown", and its `detail` explains that. `unsearched`
-        and `unknown_groups` say what was left out, and `notes()` says so in sentences.
+        and `unknown_groups` say what was left out, and `notes()` says so in sentences. `scheduled` has the key's
+        records that wait for their time, as in `list_scheduled`, or None if they are unknown. With `more_scheduled`,
+        they are only the first ones.
 
         Args:
             topic: The name of the topic, which the client must be allowed to read.
@@ -292,7 +294,7 @@ class Admin:
             groups: The groups to ask; by default all that the client may see.
             partition: Search only this partition.
             before_offset: With `partition`, search only the records before this offset.
-            max_records: How many records to return, at most 100.
+            max_records: How many records to return, and how many scheduled ones; at most 100.
             scan_bytes: How much to read from the end of the topic; by default 64 MiB. Each retry log and dead-letter
                 topic gets a quarter of that.
         """

@@ -175,4 +175,24 @@ def _position(
         in_progress=report.figures.in_progress if report.figures.HasField("in_progress") else None,
         retries=report.figures.retries if report.figures.HasField("retries") else None,
     )
-    return GroupFacts(GroupKind.QUEUE, commit, member_host, figures, jobs, report.limit)
+    return GroupFacts(
+        GroupKind.QUEUE,
+        commit,
+        member_host,
+        figures,
+        jobs,
+        report.limit,
+        paused_by=group.controls.pause.principal if group.controls.HasField("pause") else None,
+        may_be_purged=_may_be_purged(group, report),
+    )
+
+
+def _may_be_purged(group: groups_pb2.DescribedGroup, report: groups_pb2.QueuePartition) -> bool:
+    """Return whether there is a sign of a purge that the commits have not passed. No field names one.
+
+    Only a purge explains controls without a pause or a limit. Beside those, an owner without ready jobs gives it away.
+    """
+    has = group.controls.HasField
+    has_others = has("pause") or has("max_deliveries_per_second") or has("max_in_progress")
+    has_none_ready = report.figures.HasField("ready") and not report.figures.ready
+    return group.HasField("controls") and (not has_others or has_none_ready)

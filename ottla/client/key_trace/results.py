@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ottla.client.records import ConsumerRecord
 from ottla.common.wording import counted, listed
+from ottla.v1.messaging_pb2 import ScheduledRecord
 
 NAMES_SHOWN = 5
 
@@ -21,8 +22,8 @@ class JobState(StrEnum):
     """It has failed, and its next delivery is not due yet."""
     DEAD = "dead"
     FINISHED = "finished"
-    """The group does not deliver it again. That includes records that it has skipped, that have expired, or whose
-    dead letter was deleted long ago.
+    """The group does not deliver it again. That includes records that it has skipped, that were purged or have
+    expired, or whose dead letter was deleted long ago.
     """
     UNKNOWN = "unknown"
 
@@ -75,7 +76,7 @@ class UnknownGroups(NamedTuple):
 
 
 class KeyTrace(NamedTuple):
-    """The latest records of a key, and their state in the groups that read the topic."""
+    """The latest records of a key, their state in the groups that read the topic, and its scheduled records."""
 
     topic: str
     key: bytes
@@ -85,6 +86,11 @@ class KeyTrace(NamedTuple):
     """How many more were found."""
     unsearched: tuple[Unsearched, ...]
     unknown_groups: tuple[UnknownGroups, ...]
+    scheduled: tuple[ScheduledRecord, ...] | None = ()
+    """The key's records that wait for their time, in any partition, the earliest first. None is unknown."""
+    more_scheduled: bool = False
+    """These are only the first ones, and more may wait."""
+    scheduled_unknown_because: str = ""
 
     def notes(self) -> list[str]:
         """Return sentences about everything that the records and their groups leave out."""
@@ -99,6 +105,10 @@ class KeyTrace(NamedTuple):
             notes.append(f"{counted(self.older_records, 'older record is', 'older records are')} not shown.")
         if self.records and not self.unknown_groups and not self.records[0].groups:
             notes.append("None of the groups that were asked reads this topic. Those you may not see are left out.")
+        if self.scheduled is None:
+            notes.append(f"Unknown: the key's scheduled records: {self.scheduled_unknown_because}.")
+        elif self.more_scheduled:
+            notes.append(f"More scheduled records of the key may wait than the {len(self.scheduled)} shown.")
         return notes
 
 

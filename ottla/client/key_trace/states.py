@@ -6,7 +6,7 @@ oldest jobs in progress and counts the others, and a short retry may be only in 
 only if the sources rule out the others, and otherwise the detail says what is missing.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
@@ -19,9 +19,14 @@ from ottla.retries.core.attempts import ALONE, OUTAGE, RUNNING, STORE_OUTAGE, UN
 from ottla.retries.core.dead_letter_index import DeadLetterEntry, DeadLetterStatus
 from ottla.retries.core.dead_letter_records import parse_reason
 from ottla.retries.core.key_scheduler import NEVER_MS
-from ottla.retries.core.partition_work import CALLS_MAX
+from ottla.retries.core.partition_work import CALLS_MAX, QueueLimit
 from ottla.retries.core.queue_figures import QueueFigures
 from ottla.retries.core.retry_log_state import RetryLogState
+
+LIMIT_SETTINGS: Mapping[str, str] = {
+    QueueLimit.IN_PROGRESS: "max.in.progress",
+    QueueLimit.RATE: "max.deliveries.per.second",
+}
 
 
 class Unknown(NamedTuple):
@@ -74,6 +79,9 @@ class GroupFacts(NamedTuple):
     dead_letters: DeadLetters = DeadLetters()
     given_up: Collection[int] = ()
     """In a share group, the latest offsets that have reached the delivery limit."""
+    paused_by: str | None = None
+    may_be_purged: bool = False
+    """A purge may have finished jobs that the commit does not show yet. No call tells where it ends."""
 
 
 def decide_states(key: KeyOffsets, shown: Sequence[int], facts: GroupFacts, now_ms: int) -> list[JobStatus]:
@@ -116,6 +124,16 @@ def _in_share_group(offset: int, facts: GroupFacts) -> JobStatus:
     if facts.member_host is None and (offset == start or not facts.commit.complete_count):
         return JobStatus(JobState.READY, "no member reads the partition")
     return _unknown(f"the share group's first unfinished offset is {start}, and it reports no single records")
+
+
+def _obstacles(facts: GroupFacts) -> Iterator[str]:
+    """Yield what keeps a ready job from the workers."""
+    if facts.paused_by is not None:
+        yield f"the group was paused by {facts.paused_by}"
+    if facts.member_host is None:
+        yield "no worker reads the partition"
+    elif facts.limit:
+        yield f'the limit "{LIMIT_SETTINGS.get(facts.limit, facts.limit)}" holds it back'
 
 
 class _Queue:
@@ -235,11 +253,11 @@ class _Queue:
             return self._with_tries(JobState.RETRY, "the handler fails for many keys, and tries one at a time", offset)
         if facts.commit is None and offset not in self._waiting and not facts.jobs:
             return NO_COMMIT
+        if facts.may_be_purged:
+            return self._with_tries(JobState.UNKNOWN, "it may be purged, which the next commits will show", offset)
         if doubt := self._doubt_of_readiness(offset):
             return self._with_tries(JobState.UNKNOWN, f"it is not finished, but {doubt}", offset)
-        if facts.member_host is None:
-            return self._with_tries(JobState.READY, "no worker reads the partition", offset)
-        return self._with_tries(JobState.READY, facts.limit and f'the limit "{facts.limit}" holds it back', offset)
+        return self._with_tries(JobState.READY, "; ".join(_obstacles(facts)), offset)
 
     def _is_waiting_for_retry(self, tries: Attempts) -> bool:
         return self._now_ms < tries.due_ms and not tries.lease and tries.how not in (RUNNING, ALONE)

@@ -1,4 +1,4 @@
-"""Traces a key: finds its latest records, and asks the groups about them."""
+"""Traces a key: lists its scheduled records, finds its latest ones, and asks the groups about them."""
 
 import asyncio
 from collections.abc import Mapping, Sequence
@@ -10,12 +10,13 @@ from ottla.client.administration.calls import AdminCalls
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import ClientError
 from ottla.client.group_lookup import OFFSETS_TOPIC, list_groups
-from ottla.client.key_trace.group_facts import GroupSurvey
+from ottla.client.key_trace.group_facts import ANSWER_S, GroupSurvey
 from ottla.client.key_trace.key_search import PartitionSearch, byte_shares
 from ottla.client.key_trace.log_reading import or_unknown
 from ottla.client.key_trace.results import JobStatus, KeyTrace, TracedRecord, UnknownGroups
 from ottla.client.key_trace.states import KeyOffsets, Unknown, decide_states
 from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.client.scheduled_pages import filled_page
 from ottla.common.clock import wall_ms
 from ottla.common.concurrency import map_at_once
 from ottla.v1 import admin_pb2
@@ -51,6 +52,9 @@ async def trace_key(
     await view.refresh([topic])
     if absence := view.absence(topic, partition or 0):
         raise absence
+    # Before the search, so that a record which becomes due meanwhile is shown twice, instead of not at all.
+    listed_by_s = asyncio.get_running_loop().time() + ANSWER_S
+    waiting = await or_unknown(filled_page(view, topic, key, max_records), listed_by_s)
     shares = byte_shares(described, key, scan_bytes) if partition is None else {partition: scan_bytes}
     searches = [
         PartitionSearch(view, TopicPartition(topic, number), key, max_records, share)
@@ -63,7 +67,7 @@ async def trace_key(
     records = list(islice(newest, max_records))[::-1]
     found = {search.partition: search.found for search in searches}
     statuses, unknown = await _ask_groups(calls, described, groups, found, records, scan_bytes) if records else ({}, [])
-    return KeyTrace(
+    traced = KeyTrace(
         topic=topic,
         key=key,
         records=tuple(
@@ -74,6 +78,9 @@ async def trace_key(
         unsearched=tuple(part for search in searches for part in search.unsearched()),
         unknown_groups=tuple(unknown),
     )
+    if isinstance(waiting, Unknown):
+        return traced._replace(scheduled=None, scheduled_unknown_because=waiting.reason)
+    return traced._replace(scheduled=tuple(waiting.records), more_scheduled=bool(waiting.next_page_token))
 
 
 def _check_arguments(

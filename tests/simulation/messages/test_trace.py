@@ -61,12 +61,12 @@ async def states(admin, key=KEY, group=GROUP, **options):
     return " ".join(each.groups[group].state for each in records if group in each.groups)
 
 
-async def eventually(ask, expected):
+async def eventually(ask, expected, pause_s=0.2):
     """Wait for what a node writes after it has answered, or what an app reports with its next commit."""
     for _ in range(100):
         if (found := await ask()) == expected:
             return
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(pause_s)
     assert found == expected
 
 
