@@ -131,7 +131,7 @@ def test_the_right_to_describe_shows_no_record_and_no_log(admin: OperationsClien
     answers = ask_api(new_user(admin, "watcher", DESCRIBING), NAMES, "GET")
     assert with_records(answers) == []
     denied = {key for key, each in answers.items() if each.status == 403}
-    assert denied == {key for key in answers if "/messages" in key or "/support" in key}
+    assert denied == {key for key in answers if any(part in key for part in ("/messages", "/support", "/purge-plan"))}
     assert len(with_records(ask_api(admin, NAMES, "GET /groups"))) == 4, "the requests find the records"
 
 
@@ -141,7 +141,7 @@ def test_the_right_to_read_records_allows_no_change(admin: OperationsClient) -> 
     assert {key for key in ROUTES if not key.startswith("GET")} == {*answers, LOGIN}
     assert statuses_except(403, answers) == {"DELETE /session": 200}
     calls = {key: each for key, each in ask_pages_and_calls(admin, reader, NAMES).items() if key in METHODS}
-    assert statuses_except(403, calls) == {}
+    assert statuses_except(403, calls) == {"ListScheduled": 200, "CountScheduled": 200}
 
 
 @pytest.mark.parametrize(
