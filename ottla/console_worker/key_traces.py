@@ -15,6 +15,7 @@ from ottla.console_worker.failures.failure_logs import MESSAGE_CHARACTERS_MAX
 from ottla.console_worker.messages.record_operations import read_record
 from ottla.console_worker.messages.record_viewer import PREVIEW, PayloadView, RecordView, RecordViewer
 from ottla.console_worker.messages.requests import MessageAddress
+from ottla.console_worker.scheduled_records import ScheduledView, view_scheduled
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import READ_FROM
@@ -50,12 +51,17 @@ class TracedRecordView(Struct, frozen=True):
 
 
 class TraceView(Struct, frozen=True):
-    """The latest records of a key, the oldest first. notes: what they leave out. is_partial: there may be more."""
+    """The latest records of a key, the oldest first. notes: what they leave out. is_partial: there may be more.
+
+    scheduled: its first records that wait for their time; None is unknown. more_scheduled: more may wait.
+    """
 
     key: PayloadView
     records: list[TracedRecordView]
     notes: list[str]
     is_partial: bool
+    scheduled: list[ScheduledView] | None
+    more_scheduled: bool
 
 
 class TraceOperations:
@@ -67,7 +73,7 @@ class TraceOperations:
 
     @route("GET", "/topics/{topic}/messages/trace")
     async def trace_key(self, _caller: Caller, request: TraceRequest) -> TraceView:
-        """Return the latest records of a key, and their state in each group."""
+        """Return the latest records of a key, their state in each group, and its scheduled records."""
         topic, key = request.topic, await self._key(request)
         last_offset = request.offset if request.up_to_record else None
         async with Admin(self._bootstrap) as admin:
@@ -83,7 +89,15 @@ class TraceOperations:
             )
             for record, groups in traced.records
         ]
-        return TraceView(only_key.key, records, traced.notes(), is_partial=bool(traced.unsearched))
+        scheduled = [await view_scheduled(self._viewer, topic, each) for each in traced.scheduled or ()]
+        return TraceView(
+            only_key.key,
+            records,
+            traced.notes(),
+            is_partial=bool(traced.unsearched),
+            scheduled=None if traced.scheduled is None else scheduled,
+            more_scheduled=traced.more_scheduled,
+        )
 
     async def _key(self, request: TraceRequest) -> bytes:
         topic, key, partition, offset = request.topic, request.key, request.partition, request.offset

@@ -16,6 +16,7 @@ from ottla.console_worker.lab_load import LabLoads
 from ottla.console_worker.messages.record_operations import MessageOperations
 from ottla.console_worker.messages.record_viewer import RecordViewer
 from ottla.console_worker.messages.search_operations import MessageSearchOperations
+from ottla.console_worker.scheduled_records import ScheduledOperations
 
 
 def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings, viewer: RecordViewer) -> list[object]:
@@ -37,5 +38,6 @@ def worker_operations(bootstrap: Sequence[str], settings: WorkerSettings, viewer
         DeadLetterOperations(bootstrap, handler_topics, viewer),
         MessageSearchOperations(bootstrap, viewer, settings),
         MessageOperations(bootstrap, viewer),
+        ScheduledOperations(bootstrap, viewer),
         TraceOperations(bootstrap, viewer),
     ]

@@ -21,6 +21,7 @@ const MODULES = [
   [/^\/dead-letters$/, "dead_letters"],
   [/^\/topics\/(?<topic>[^/]+)$/, "topic"],
   [/^\/topics\/(?<topic>[^/]+)\/messages$/, "messages"],
+  [/^\/topics\/(?<topic>[^/]+)\/scheduled$/, "scheduled"],
   [/^\/topics\/(?<topic>[^/]+)\/settings$/, "topic_settings"],
   [/^\/topics\/(?<topic>[^/]+)\/trace$/, "trace"],
   [/^\/groups\/(?<group>[^/]+)$/, "group"],

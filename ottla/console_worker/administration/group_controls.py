@@ -1,14 +1,17 @@
 """Pauses, resumes and purges groups."""
 
+from itertools import filterfalse
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
 from ottla.client.admin import Admin
+from ottla.client.maintenance.scheduled_counts import scheduled_counts
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import route
 from ottla.cluster.security.caller import Caller
 from ottla.console_worker.administration.requests import ChangeResult, GroupName, NamedGroup, TopicName
+from ottla.retries import topic_names
 from ottla.v1 import groups_pb2
 
 
@@ -27,11 +30,15 @@ class PurgePlanRequest(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PurgePlanView(Struct, frozen=True):
-    """The jobs that a purge would finish; None is unknown. plan: what the purge needs."""
+    """The jobs that a purge would finish; None is unknown. plan: what the purge needs.
+
+    scheduled: the scheduled records that it leaves, for each of its topics that the caller may see.
+    """
 
     ready: int | None
     retries: int | None
     in_progress: int | None
+    scheduled: dict[str, int] | None
     plan: bytes
 
 
@@ -66,11 +73,15 @@ class GroupControlOperations:
         """Count the jobs that a purge would finish."""
         async with Admin(self._bootstrap) as admin:
             planned = await admin.plan_purge(request.group, request.topic)
+            read = {each.topic for each in await admin.group_offsets(request.group)}
+            topics = [request.topic] if request.topic else sorted(filterfalse(topic_names.is_schedule, read))
+            counts = await scheduled_counts(admin, topics)
         figures = planned.figures
         return PurgePlanView(
             ready=figures.ready if figures.HasField("ready") else None,
             retries=figures.retries if figures.HasField("retries") else None,
             in_progress=figures.in_progress if figures.HasField("in_progress") else None,
+            scheduled=None if counts.by_topic is None else {topic: counts.records(topic) or 0 for topic in topics},
             plan=planned.plan,
         )
 

@@ -14,6 +14,7 @@ CHOICES: Mapping[str, Mapping[str, object]] = {
     "add_partitions": {"total": 2},
     "change_topic_settings": {"set": {"retention.ms": "1"}},
     "start_reassignment": {"moves": [{"partition": 0, "replicas": [1]}]},
+    "cancel_scheduled": {"everything": True},
     "trace_key": {"key": "later"},
     "show_retry": {"offset": 1},
     "edit_dead_letter": {"value": "{}"},

@@ -246,6 +246,8 @@ def test_offsets_are_reset_and_a_group_is_deleted(cluster: LocalCluster, tab: Co
 def test_a_queue_is_paused_purged_and_resumed(cluster: LocalCluster, tab: ConsoleTab, tmp_path: Path) -> None:
     page = tab.page
     send_orders(cluster, "letters", [("ann", {"id": "retry", "fail": "later"})])
+    with Admin(cluster.bootstrap) as admin:
+        admin.schedule("letters", "reminder", b"{}", delay=3600)
     with running_app(tmp_path, cluster, "post", "letters") as app:
         tab.visit(cluster.node(2).http, "/retries?group=post")
         expect(rows(page, "Retries")).to_have_count(1)
@@ -257,6 +259,7 @@ def test_a_queue_is_paused_purged_and_resumed(cluster: LocalCluster, tab: Consol
         dialog = open_dialog(page, "Purge")
         click(dialog, "Count the jobs")
         expect(dialog).to_contain_text("0 ready jobs and 1 waiting retry")
+        expect(dialog).to_contain_text("This leaves 1 scheduled record for letters.")
         tab.check_page()
         send_orders(cluster, "letters", [("ann", {"id": "newer"})])
         submit(dialog, "Purge the jobs")

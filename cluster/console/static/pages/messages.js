@@ -128,12 +128,12 @@ function RecordTable({ topic, list, state, query, empty }) {
   </div>`;
 }
 
-function ListActions({ list, state, query, setQuery }) {
+function ListActions({ topic, list, state, query, setQuery }) {
   const toggleLive = () => setQuery(query.live ? { live: "" } : { live: 1, order: orderOf(query) === "oldest" ? "newest" : query.order, to_ms: "", to_offset: "" });
   return html`<${Choice} label="Order" value=${orderOf(query)} options=${[["newest", "Newest"], ["oldest", "Oldest"]]}
       onChange=${(order) => setQuery({ order, live: "" })} />
     ${state.last?.may_download &&
-    html`<${DialogButton} label="Download">${(close) => html`<${DownloadDialog} url=${`${API}${list.base}/download`} selection=${list.selection} onClose=${close} />`}<//>`}
+    html`<${DialogButton} label="Download">${(close) => html`<${DownloadDialog} topic=${topic} url=${`${API}${list.base}/download`} selection=${list.selection} onClose=${close} />`}<//>`}
     <button type="button" class="live-button" onClick=${toggleLive}>${query.live ? "Pause" : state.received ? "Resume" : "Live tail"}</button>`;
 }
 
@@ -159,7 +159,7 @@ export default function Messages({ topic }) {
       <${Card} flush>
         <div class="list-head">
           <${Progress} list=${list} state=${state} isLive=${isLive} hasConditions=${hasConditions} />
-          <div class="row"><${ListActions} list=${list} state=${state} query=${query} setQuery=${setQuery} /></div>
+          <div class="row"><${ListActions} topic=${topic} list=${list} state=${state} query=${query} setQuery=${setQuery} /></div>
         </div>
         <${Remarks} state=${state} query=${query} setQuery=${setQuery} hasRestarted=${hasRestarted} />
         <${RecordTable} topic=${topic} list=${list} state=${state} query=${query}

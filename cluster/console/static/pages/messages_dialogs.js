@@ -4,6 +4,7 @@ import { Field } from "../ui/components.js";
 import { FormDialog, toast } from "../ui/dialog.js";
 import { path, withQuery } from "../ui/location.js";
 import { html, useState } from "../ui/preact.js";
+import { scheduledRecords, useScheduledCount } from "./topic/scheduled.js";
 
 const VALUE_FORMATS = [["json", "JSON"], ["text", "Text"], ["protobuf", "Protobuf, written as JSON"], ["msgpack", "MessagePack, written as JSON"], ["hex", "Bytes in hex"], ["null", "No value (tombstone)"]];
 const isWhole = (payload, formats) => formats.includes(payload.format) && !payload.is_cut && !payload.note;
@@ -60,7 +61,8 @@ export function ProduceDialog({ topic, original, onSent, onClose }) {
 }
 
 /** The browser saves the file while the node makes it. */
-export function DownloadDialog({ url, selection, onClose }) {
+export function DownloadDialog({ topic, url, selection, onClose }) {
+  const scheduled = useScheduledCount(topic);
   const [format, setFormat] = useState("jsonl");
   // An import must get the records of a key in their order.
   const order = format === "jsonl" ? "oldest" : selection.order;
@@ -70,6 +72,7 @@ export function DownloadDialog({ url, selection, onClose }) {
   return html`<${FormDialog} title="Download records" submit="Download" onSubmit=${download} onClose=${onClose}>
     <p>The file contains the records that match the search, ${order} first, including those that the list does not show yet.</p>
     <p>If some records are pending, the download waits until their transaction has ended or timed out.</p>
+    ${scheduled.data?.records !== 0 && html`<p>The file lacks what is not in the topic yet: ${scheduledRecords(scheduled)}.</p>`}
     <div class="fields">
       <${Field} as="select" name="file_format" label="File" onChange=${(event) => setFormat(event.target.value)}>
         <option value="jsonl">Exact records, for ottla produce --records</option>

@@ -1,4 +1,5 @@
-// The latest records of a key, and their state in each group. `?partition=P&offset=O` names the key by a record.
+// The latest records of a key, their state in each group, and its scheduled records.
+// `?partition=P&offset=O` names the key by a record.
 import { useRequest } from "../ui/api.js";
 import { Badge, Card, Empty, Loaded, Notice, TopicPage } from "../ui/components.js";
 import { dateTime } from "../ui/format.js";
@@ -6,6 +7,7 @@ import { navigate, path, recordUrl, useQuery, withQuery } from "../ui/location.j
 import { html } from "../ui/preact.js";
 import { PayloadPreview, visible } from "../ui/record.js";
 import { Table } from "../ui/table.js";
+import { ScheduledTable } from "./topic/scheduled.js";
 
 const STATES = {
   ready: ["Ready", "neutral"],
@@ -63,11 +65,15 @@ export default function Trace({ topic }) {
       ${result.data && html`<button type="button" onClick=${result.reload}>Refresh</button>`}
     </form>
     ${(key || offset) && html`<${Loaded} result=${result}>
-      ${({ key: traced, records, notes, is_partial }) => html`<h2>The latest records of <${PayloadPreview} payload=${traced} /></h2>
+      ${({ key: traced, records, scheduled, more_scheduled, notes, is_partial }) => html`<h2>The latest records of <${PayloadPreview} payload=${traced} /></h2>
         <${Scope} base=${base} records=${records} partition=${partition} offset=${offset} up_to_record=${up_to_record} />
         ${notes.map((note) => html`<${Notice} tone="warning">${visible(note)}<//>`)}
-        ${records.length === 0 && html`<${Card}><${Empty} title="No record has this key." unknown=${is_partial} /><//>`}
-        ${records.map((each) => html`<${TracedRecord} topic=${topic} ...${each} />`)}`}
+        ${records.length === 0 && html`<${Card}><${Empty} title="No record in the topic has this key." unknown=${is_partial} /><//>`}
+        ${records.map((each) => html`<${TracedRecord} topic=${topic} ...${each} />`)}
+        <${Card} title="Scheduled records" flush>
+          <${ScheduledTable} records=${scheduled ?? []}
+            empty=${html`<${Empty} title="No record with this key waits." unknown=${scheduled === null || more_scheduled} />`} />
+        <//>`}
     <//>`}
   <//>`;
 }

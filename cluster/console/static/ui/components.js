@@ -153,7 +153,7 @@ export function Tabs({ label, items }) {
 /** The frame of a topic's pages. */
 export function TopicPage({ topic, ...more }) {
   const base = path`/topics/${topic}`;
-  const items = [["Overview", base], ["Messages", `${base}/messages`], ["Settings", `${base}/settings`]];
+  const items = [["Overview", base], ["Messages", `${base}/messages`], ["Scheduled", `${base}/scheduled`], ["Settings", `${base}/settings`]];
   const tabs = html`<${Tabs} label="Topic" items=${items} />`;
   return html`<${Page} title=${topic} parent=${{ label: "Topics", href: "/topics" }} tabs=${tabs} ...${more} />`;
 }

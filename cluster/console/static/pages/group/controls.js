@@ -33,6 +33,15 @@ export function ResumeGroup({ group, onClose }) {
   <//>`;
 }
 
+/** It names the topics, because the group may have others that the user may not see. */
+function ScheduledLeft({ byTopic }) {
+  if (byTopic === null) return html`<p>An unknown number of scheduled records is left. They become jobs when they are due.</p>`;
+  const topics = Object.keys(byTopic).filter((topic) => byTopic[topic] > 0);
+  if (!topics.length) return Object.keys(byTopic).length > 0 && html`<p>No scheduled record waits for ${Object.keys(byTopic).join(", ")}.</p>`;
+  const left = topics.map((topic) => `${plural(byTopic[topic], "scheduled record")} for ${topic}`);
+  return html`<p>This leaves ${left.join(", ")}. Scheduled records become jobs when they are due.</p>`;
+}
+
 /** Counts the jobs first, and then purges none that was published after that count. */
 export function PurgeGroup({ group, diagnosis: { positions }, onClose }) {
   const [counted, setCounted] = useState();
@@ -56,6 +65,7 @@ export function PurgeGroup({ group, diagnosis: { positions }, onClose }) {
     </div>
     ${counted &&
     html`<${Notice} tone="warning">This finishes ${count(counted.ready, "ready job", "ready jobs")} and ${count(counted.retries, "waiting retry", "waiting retries")},
-      and does not retry ${count(counted.in_progress, "job in progress", "jobs in progress")}. Newer jobs are not touched.<//>`}
+      and does not retry ${count(counted.in_progress, "job in progress", "jobs in progress")}. Newer jobs are not touched.<//>
+      <${ScheduledLeft} byTopic=${counted.scheduled} />`}
   <//>`;
 }

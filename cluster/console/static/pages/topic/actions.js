@@ -5,6 +5,7 @@ import { FormDialog, toast } from "../../ui/dialog.js";
 import { bytes, parseDateTime, plural, zone } from "../../ui/format.js";
 import { navigate, path } from "../../ui/location.js";
 import { html, useState } from "../../ui/preact.js";
+import { scheduledRecords, useScheduledCount } from "./scheduled.js";
 
 /** records: how many the topic has; null if that is unknown. */
 export function AddPartitions({ topic, count, records, isCompacted, onClose }) {
@@ -48,6 +49,7 @@ export function Truncate({ topic, count, onClose }) {
 }
 
 export function DeleteTopic({ topic, detail: { summary, groups }, onClose }) {
+  const scheduled = useScheduledCount(topic);
   async function remove() {
     await request("DELETE", path`/topics/${topic}`);
     toast(`Topic ${topic} was deleted.`);
@@ -56,7 +58,8 @@ export function DeleteTopic({ topic, detail: { summary, groups }, onClose }) {
   return html`<${FormDialog} title="Delete ${topic}" submit="Delete the topic" danger confirmName=${topic} onSubmit=${remove} onClose=${onClose}>
     <p>
       This permanently deletes the topic with${" "}
-      ${summary.records === null ? "an unknown number of records" : `${plural(summary.records ?? 0, "record")} (${bytes(summary.size_bytes ?? 0)})`}.
+      ${summary.records === null ? "an unknown number of records" : `${plural(summary.records ?? 0, "record")} (${bytes(summary.size_bytes ?? 0)})`}${" "}
+      and ${scheduledRecords(scheduled)}.
       ${groups.length > 0 && ` ${plural(groups.length, "group has", "groups have")} offsets in it.`}
     </p>
   <//>`;
