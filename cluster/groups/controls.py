@@ -36,9 +36,12 @@ def purge_mark(image: MetadataImage, group: str, topic: str, partition: int) -> 
 
 
 def member_ids(coordinator: Coordinator, group: str) -> list[str]:
-    """Return the members of a consumer group, and none if it does not exist."""
+    """Return the members of a consumer group, and none if it does not exist.
+
+    They include uncommitted changes, because the coordinator accepts a reset or a deletion by those.
+    """
     if (consumer_group := coordinator.groups.consumer.groups.get(group)) is not None:
-        return list(consumer_group.committed.members)
+        return list(consumer_group.current.members)
     return [member.member_id for member in described(coordinator, group).members] if coordinator.exists(group) else []
 
 

@@ -14,11 +14,17 @@ from ottla.dead_letters.dead_letters import DeadLetters
 from ottla.simulator.cluster import until
 from ottla.v1 import groups_pb2
 from ottla.v1 import messaging_pb2 as pb
+from ottla.wire.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.queues import GROUP, Queue, jobs, next_records, operated_queue
 from tests.simulation.messages.test_deleted_jobs import recreate
 from tests.simulation.messages.test_leases import CHANGES, LONG_MS, change_coordinator, coordinator, until_idle
 from tests.simulation.messages.test_queue_figures import _without_threads  # noqa: F401 - a fixture
+from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
@@ -230,3 +236,23 @@ async def test_a_plan_reaches_neither_another_group_nor_the_future() -> None:
         await admin.purge_group(GROUP, groups_pb2.PlanPurgeResponse(plan=edited.encode()))
         await queue.publish("newer")
         assert await queue.work() == ["newer"]
+
+
+async def test_a_reset_ends_the_purge_while_the_last_member_is_leaving() -> None:
+    async with operated_queue("done", "purged") as (queue, admin):
+        await queue.ack(await queue.pull(max_records=1))
+        await purge(admin)
+        assert await left(admin) == (0, 0, 0)
+        broker = coordinator(queue)
+        group = broker.coordinators.shard(GROUP).require_loaded().groups.consumer.groups[GROUP]
+        broker.messaging.pull_service._groups[GROUP].hand_over()
+        for _ in range(100_000):
+            await asyncio.sleep(0.00001)
+            if not group.current.members:
+                break
+        assert group.committed.members
+        assert not group.current.members
+        to_start = OffsetCommitRequestTopic(name=TOPIC, partitions=(OffsetCommitRequestPartition(),))
+        response = await broker.groups.commit(ANYBODY, OffsetCommitRequest(group_id=GROUP, topics=(to_start,)))
+        assert not response.topics[0].partitions[0].error_code
+        assert await queue.work() == ["done", "purged"]
