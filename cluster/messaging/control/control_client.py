@@ -77,7 +77,8 @@ class ControlClient:
     async def plan_purge(self, group: str, topic: str, timeout_s: float) -> tuple[PurgePlan, QueueFigures]:
         """Return the present ends of one topic, or with "" of all that the group reads, and the jobs before them."""
         await self._check_level("purging a group")
-        topics = (await self._ask(CheckPurge(group), timeout_s)).topics
+        checked = await self._ask(CheckPurge(group), timeout_s)
+        topics, offsets = checked.topics, {(name, number): offset for name, number, offset in checked.offsets}
         describe = command_line("ottla groups describe {}", group)
         if topic and topic not in topics:
             raise InvalidRequestError(f"group {group} has no jobs in a topic {topic!r}: `{describe}` lists its topics")
@@ -89,8 +90,9 @@ class ControlClient:
         image = self._metadata_view.image
         sources = await self._ends(image, _partitions(image, topics), timeout_s)
         retry_logs = await self._ends(image, _partitions(image, logs), timeout_s)
+        starts = tuple(offsets.get(partition, 0) for partition in _named(image, sources))
         # The ends come first, so that the count includes every job that the purge will finish.
-        return PurgePlan(image.cluster_id, group, sources, retry_logs), await self._count(group, topics)
+        return PurgePlan(image.cluster_id, group, sources, retry_logs, starts), await self._count(group, topics)
 
     async def _count(self, group: str, topics: Sequence[str]) -> QueueFigures:
         queue = await self._collector.collect_queue(group)
@@ -118,7 +120,8 @@ class ControlClient:
             for end, now in zip(planned, present, strict=True)
         )
         topics = tuple(sorted({image.topics_by_id[end.topic_id].name for end in plan.sources}))
-        await self._ask(Purge(group, caller, topics, ends), timeout_s)
+        starts = tuple((*where, start) for where, start in zip(_named(image, plan.sources), plan.starts, strict=True))
+        await self._ask(Purge(group, caller, topics, ends, starts), timeout_s)
 
     async def _ends(
         self, image: MetadataImage, partitions: Sequence[tuple[UUID, int]], timeout_s: float
@@ -144,3 +147,7 @@ class ControlClient:
 
 def _partitions(image: MetadataImage, names: Iterable[str]) -> list[tuple[UUID, int]]:
     return [(topic.topic_id, number) for topic in filter(None, map(image.topic, names)) for number in topic.partitions]
+
+
+def _named(image: MetadataImage, ends: Iterable[PartitionEnd]) -> list[tuple[str, int]]:
+    return [(image.topics_by_id[end.topic_id].name, end.partition) for end in ends]

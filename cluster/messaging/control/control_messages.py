@@ -7,6 +7,9 @@ from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.security.caller import THIS_BROKER, Caller
 from ottla.kraft.metadata.records import GroupPause, PartitionEnd
 
+Offsets = tuple[tuple[str, int, int], ...]
+"""A group's committed offsets: topic, partition and offset."""
+
 
 class _Query(msgspec.Struct, frozen=True, tag=True):
     group: str
@@ -39,11 +42,12 @@ class CheckPurge(_Query, frozen=True):
 
 
 class Purge(_Query, frozen=True):
-    """Stores the ends of these topics and of their retry logs."""
+    """Stores the ends of these topics and of their retry logs, unless the group has gone back before `starts`."""
 
     client: Caller
     topics: tuple[str, ...]
     ends: tuple[PartitionEnd, ...]
+    starts: Offsets
 
 
 ControlQuery = Pause | Resume | CheckLimits | CheckPurge | Purge
@@ -55,7 +59,8 @@ class ControlReply(msgspec.Struct, frozen=True):
     pause: GroupPause | None = None
     """The pause that has begun or ended."""
     topics: tuple[str, ...] = ()
-    """For `CheckPurge`."""
+    """For `CheckPurge`, like `offsets`."""
+    offsets: Offsets = ()
 
 
 CONTROL: RpcMethod[ControlQuery, ControlReply] = RpcMethod(

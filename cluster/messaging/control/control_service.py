@@ -66,7 +66,8 @@ class ControlService:
                 return ControlReply()
             case CheckPurge(group):
                 _check_members(coordinator, group, "purged")
-                return ControlReply(topics=self._topics(coordinator, group))
+                offsets = tuple((*where, each.offset) for where, each in coordinator.offsets.of(group).items())
+                return ControlReply(topics=self._topics(coordinator, group), offsets=offsets)
             case Purge():
                 await self._purge(coordinator, query)
                 return ControlReply()
@@ -81,6 +82,10 @@ class ControlService:
         _check_members(coordinator, group, "purged")
         if not set(query.topics).issubset(self._topics(coordinator, group)):
             raise InvalidRequestError(f"group {group} no longer has offsets in a topic of this plan: make a new plan")
+        offsets = {(topic, number): each.offset for (topic, number), each in coordinator.offsets.of(group).items()}
+        if any(offsets.get((topic, number), 0) < start for topic, number, start in query.starts if start > 0):
+            # The mark would also cover the jobs of the replay, which were not counted.
+            raise InvalidRequestError(f"group {group} was reset or deleted since this plan was made: make a new plan")
         await self._admin.change(query.client, MarkPurged(group=group, ends=query.ends, topics=query.topics), ATTEMPT_S)
         read = coordinator.groups.kind_of(group).subscribed_topics(group)
         if unread := tuple(topic for topic in query.topics if topic not in read):

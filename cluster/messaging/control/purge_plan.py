@@ -15,6 +15,12 @@ class PurgePlan(msgspec.Struct, frozen=True, array_like=True):
     group: str
     sources: tuple[PartitionEnd, ...]
     retry_logs: tuple[PartitionEnd, ...]
+    starts: tuple[int, ...]
+    """The group's offset in each of `sources` before the count; 0 without one."""
+
+    def __post_init__(self) -> None:
+        if len(self.starts) != len(self.sources):
+            raise ValueError("each source needs a start")
 
     def encode(self) -> bytes:
         """Return the plan for the client."""

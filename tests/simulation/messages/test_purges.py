@@ -256,3 +256,19 @@ async def test_a_reset_ends_the_purge_while_the_last_member_is_leaving() -> None
         response = await broker.groups.commit(ANYBODY, OffsetCommitRequest(group_id=GROUP, topics=(to_start,)))
         assert not response.topics[0].partitions[0].error_code
         assert await queue.work() == ["done", "purged"]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_plan_is_refused_once_the_group_has_gone_back_before_its_count(is_deleted: bool) -> None:
+    async with operated_queue("dead", "counted") as (queue, admin):
+        # A dead letter keeps the retry log, whose deletion would outdate the plan, too.
+        await queue.nack(await queue.pull(max_records=1), reject=True)
+        await until_idle(queue)
+        plan = await admin.plan_purge(GROUP)
+        assert counts(plan.figures) == (1, 0, 0)
+        if is_deleted:
+            await admin.delete_group(GROUP)
+        await admin.alter_group_offsets(GROUP, {(TOPIC, 0): 0})
+        with pytest.raises(BrokerError, match="was reset or deleted since this plan"):
+            await admin.purge_group(GROUP, plan)
+        assert await queue.work() == ["dead", "counted"]
