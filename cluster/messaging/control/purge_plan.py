@@ -6,6 +6,9 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.group_controls import is_valid
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import PartitionEnd
+from ottla.retries import topic_names
+
+_NO_PLAN = "this is no plan of a purge: pass `plan` from the response of PlanPurge"
 
 
 class PurgePlan(msgspec.Struct, frozen=True, array_like=True):
@@ -32,7 +35,7 @@ def checked_plan(data: bytes, group: str, image: MetadataImage) -> PurgePlan:
     try:
         plan = msgspec.msgpack.decode(data, type=PurgePlan)
     except msgspec.DecodeError, UnicodeDecodeError:
-        raise InvalidRequestError("this is no plan of a purge: pass `plan` from the response of PlanPurge") from None
+        raise InvalidRequestError(_NO_PLAN) from None
     if (plan.cluster_id, plan.group) != (image.cluster_id, group):
         raise InvalidRequestError(f"this plan was made for another group or cluster: make one for group {group}")
     ends = (*plan.sources, *plan.retry_logs)
@@ -40,4 +43,9 @@ def checked_plan(data: bytes, group: str, image: MetadataImage) -> PurgePlan:
         raise InvalidRequestError(
             f"a topic of group {group} was deleted, or may have lost records, since this plan was made: make a new one"
         )
+    # The coordinator checks only the sources, and the audit log names only them.
+    sources = {image.topics_by_id[end.topic_id].name for end in plan.sources}
+    logs = {topic_names.retry_log(group, name) for name in sources}
+    if any(image.topics_by_id[end.topic_id].name not in logs for end in plan.retry_logs):
+        raise InvalidRequestError(_NO_PLAN)
     return plan

@@ -272,3 +272,13 @@ async def test_a_plan_is_refused_once_the_group_has_gone_back_before_its_count(i
         with pytest.raises(BrokerError, match="was reset or deleted since this plan"):
             await admin.purge_group(GROUP, plan)
         assert await queue.work() == ["dead", "counted"]
+
+
+async def test_a_plan_cannot_pass_a_topic_off_as_a_retry_log() -> None:
+    async with operated_queue("running", "ready") as (queue, admin):
+        await queue.pull(max_records=1)
+        plan = msgspec.msgpack.decode((await admin.plan_purge(GROUP)).plan, type=PurgePlan)
+        edited = msgspec.structs.replace(plan, sources=(), starts=(), retry_logs=plan.sources)
+        with pytest.raises(BrokerError, match="this is no plan"):
+            await admin.purge_group(GROUP, groups_pb2.PlanPurgeResponse(plan=edited.encode()))
+        assert not coordinator(queue).image.group_controls
