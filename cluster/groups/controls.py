@@ -4,7 +4,7 @@ The members do the work: nodes for the clients of Consume and Pull, and apps for
 the logs itself, so nothing can hold it back. A member's id tells which kind it is.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ottla.cluster.groups.consumer.host import host_of, serves_pull
@@ -45,23 +45,31 @@ def member_ids(coordinator: Coordinator, group: str) -> list[str]:
     return [member.member_id for member in described(coordinator, group).members] if coordinator.exists(group) else []
 
 
-def ignoring_pauses(members: Iterable[str]) -> list[str]:
+def ignoring_pauses(coordinator: Coordinator, group: str) -> list[str]:
     """Return the members that would get jobs in spite of a pause or a purge."""
-    return [member for member in members if host_of(member) is None and not member.startswith(HANDLERS_PREFIX)]
+    return _ignoring(coordinator, group, lambda name: host_of(name) is not None or name.startswith(HANDLERS_PREFIX))
 
 
-def ignoring_limits(members: Iterable[str]) -> list[str]:
+def ignoring_limits(coordinator: Coordinator, group: str) -> list[str]:
     """Return the members whose jobs no limit would count."""
-    return [member for member in members if not serves_pull(member)]
+    return _ignoring(coordinator, group, serves_pull)
+
+
+def _ignoring(coordinator: Coordinator, group: str, follows: Callable[[str], bool]) -> list[str]:
+    # The id of a classic member promises nothing: it begins with whatever client id its user has chosen.
+    if (consumer_group := coordinator.groups.consumer.groups.get(group)) is None:
+        return member_ids(coordinator, group)
+    members = consumer_group.current.members
+    return [name for name, member in members.items() if member.classic is not None or not follows(name)]
 
 
 def control_view(coordinator: Coordinator, image: MetadataImage, group: str, now_ms: int) -> ControlView | None:
     """Return None for a group that has no pause, no limit, and no purge ahead of its offsets."""
     pause, limits = pause_of(image, group, now_ms), limits_of(image, group)
     if limits != NO_LIMITS:
-        return ControlView(pause, limits, ignoring_limits(member_ids(coordinator, group)))
+        return ControlView(pause, limits, ignoring_limits(coordinator, group))
     if pause is not None or _has_purge_ahead(coordinator, image, group):
-        return ControlView(pause, limits, ignoring_pauses(member_ids(coordinator, group)))
+        return ControlView(pause, limits, ignoring_pauses(coordinator, group))
     return None
 
 

@@ -61,7 +61,7 @@ class ControlService:
                 return ControlReply(ended)
             case CheckLimits(group):
                 _refuse_share_group(coordinator, group, "limited")
-                ignoring = controls.ignoring_limits(controls.member_ids(coordinator, group))
+                ignoring = controls.ignoring_limits(coordinator, group)
                 _refuse_members(group, "limited", ignoring, "only Pull does")
                 return ControlReply()
             case CheckPurge(group):
@@ -95,7 +95,7 @@ class ControlService:
 def _check_members(coordinator: Coordinator, group: str, done: str) -> None:
     _require_group(coordinator, group)
     _refuse_share_group(coordinator, group, done)
-    _refuse_members(group, done, controls.ignoring_pauses(controls.member_ids(coordinator, group)), _WHO_FOLLOWS)
+    _refuse_members(group, done, controls.ignoring_pauses(coordinator, group), _WHO_FOLLOWS)
 
 
 def _require_group(coordinator: Coordinator, group: str) -> None:

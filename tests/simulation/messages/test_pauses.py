@@ -9,6 +9,7 @@ from ottla import Admin
 from ottla.client.control_check import control_warnings
 from ottla.client.errors import BrokerError
 from ottla.client.group_diagnosis import diagnose
+from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.metrics import exporter_names
 from ottla.cluster.metrics.positions import STUCK_S
 from ottla.cluster.security.audit.changes import change_events
@@ -16,7 +17,9 @@ from ottla.common.formats import LEVEL_9
 from ottla.errors import ErrorCode, OttlaError
 from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
+from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from tests.simulation.brokers import TOPIC, connect_clients
+from tests.simulation.groups import SUBSCRIPTION
 from tests.simulation.messages.queues import GROUP, deliveries, jobs, next_records, now_s, operated_queue
 from tests.simulation.messages.test_leases import LONG_MS, change_coordinator, coordinator
 from tests.simulation.messages.test_queue_figures import _without_threads, watched  # noqa: F401 - a fixture
@@ -217,3 +220,22 @@ async def test_nothing_that_an_older_node_would_ignore_works_below_level_9() -> 
         await until(lambda: all(each.image.metadata_level == LEVEL_9 for each in queue.cluster.brokers()), 5, "level 9")
         await queue.nack(records, postpone=True)
         assert deliveries(await queue.pull()) == {"job": 1}
+
+
+@pytest.mark.parametrize("is_mixed", [False, True])
+@pytest.mark.parametrize("client_id", ["handlers", "node-1-1"])
+async def test_a_kafka_client_ignores_a_pause_whatever_its_client_id(client_id: str, is_mixed: bool) -> None:
+    async with operated_queue("job") as (queue, admin):
+        if is_mixed:
+            await queue.pull(ack_deadline_ms=LONG_MS)
+        request = JoinGroupRequest(
+            group_id=GROUP,
+            session_timeout_ms=30_000,
+            rebalance_timeout_ms=30_000,
+            protocol_type="consumer",
+            protocols=(JoinGroupRequestProtocol(name="range", metadata=SUBSCRIPTION),),
+        )
+        client = MemberClient(client_id, "host", knows_member_id_required=False)
+        joined = await coordinator(queue).groups.join(ANYBODY, request, client)
+        with pytest.raises(BrokerError, match=f"1 member would not follow that .*: stop {joined.member_id}"):
+            await admin.pause_group(GROUP)
