@@ -488,6 +488,7 @@ class RetryEngine:
         for record in filter(None, map(self._records.get, offsets)):
             self._finish_if_purged(record)
         if not self._to_purge:
+            self._scheduler.drop_finished_keys()
             logged, self._attempt_logged = self._attempt_logged, deque()
             for record in logged:
                 self._on_attempt_logged(record)

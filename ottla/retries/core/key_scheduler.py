@@ -1,7 +1,7 @@
 """Chooses the keys whose next record may be handled now, and limits how many records are handled at a time."""
 
 from collections import deque
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from itertools import count
 from typing import NamedTuple
 
@@ -11,6 +11,7 @@ from ottla.retries.core.key_queue import (
     GIVEN_UP,
     IN_MEMORY,
     IN_RETRY_LOG,
+    RESOLVING,
     RUNNING,
     STARTING,
     UNACKNOWLEDGED,
@@ -133,6 +134,13 @@ class KeyScheduler:
         while self._due and self._due[0][0] <= now_ms:
             self._push(heappop(self._due)[2])
 
+    def drop_finished_keys(self) -> None:
+        """Unschedule the keys whose first record is finished. After a purge, that is faster than choosing each."""
+        self._due = [entry for entry in self._due if _is_unfinished(entry[-1])]
+        self._ready_retries = [entry for entry in self._ready_retries if _is_unfinished(entry[-1])]
+        heapify(self._due)
+        heapify(self._ready_retries)
+
     def take_slot(self, record: PendingRecord, now_ms: int) -> bool:
         """Give the record a slot. Returns whether the attempt must be logged before its handler is called."""
         assert record.state is WAITING, (record.offset, record.state)
@@ -251,3 +259,8 @@ class KeyScheduler:
             ):
                 return None
         return None
+
+
+def _is_unfinished(queue: KeyQueue) -> bool:
+    # A key is scheduled again when its resolved record is removed.
+    return bool(queue.records) and queue.records[0].state is not RESOLVING

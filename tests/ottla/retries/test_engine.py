@@ -7,9 +7,10 @@ import pytest
 from ottla.retries.core import retry_summary
 from ottla.retries.core.actions import HandlerCall, ResolveRetry, SendToDeadLetters, StoreAttempt, StoreForRetry
 from ottla.retries.core.attempts import RUNNING, UNTRIED, Attempts
+from ottla.retries.core.control import PartitionControl, PurgeMark
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.finished_offsets import decode, encode
-from ottla.retries.core.key_scheduler import HandlerLimits
+from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
 from ottla.retries.core.log_cleaning import rewriting_steps
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Failure, Retry
 from ottla.retries.core.process_calls import ProcessCalls
@@ -420,3 +421,18 @@ def test_exact_commits_list_every_finished_record_however_many_are_fetched() -> 
             owner.on_success(call.offset)
             rest.append(call.offset)
         assert sorted(finished + rest) == list(range(10_000))
+
+
+def test_a_purge_leaves_only_the_remaining_keys_scheduled() -> None:
+    """Otherwise one `begin_call` would visit all purged keys, and block the event loop."""
+    state = RetryLogState()
+    for offset, due_ms in enumerate((5, 5000, 9000, 5)):
+        state.read(offset, b"%d" % offset, RetryLogRecord(RetryRecordType.IN_RETRY_LOG, -1, offset, -1, 1, due_ms))
+    engine = RetryEngine(RETRY, state, 4, "")
+    engine.advance_to(10)
+    engine.on_control(PartitionControl(purge=PurgeMark(end=2)))
+    engine.purge_next(10)
+    assert (engine.next_due_ms, len(engine._scheduler._ready_retries)) == (9000, 1)
+    engine.on_control(PartitionControl(purge=PurgeMark(end=4)))
+    engine.purge_next(10)
+    assert (engine.next_due_ms, engine._scheduler.has_keys) == (NEVER_MS, False)
