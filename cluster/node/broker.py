@@ -442,8 +442,9 @@ class Broker:
 
     def _make_group_controls(self) -> None:
         """Create the parts that pause and purge groups."""
-        service = ControlService(self.coordinators, self.admin, PurgeMembers(self.messaging.deliveries), self.clock)
-        coordinators = self.rpc.register(CONTROL, service, self.group_location)
+        members = PurgeMembers(self.messaging.deliveries)
+        self.control_service = ControlService(self.coordinators, self.admin, members, self.clock)
+        coordinators = self.rpc.register(CONTROL, self.control_service, self.group_location)
         self.group_controls = ControlClient(coordinators, self.admin, self.messaging.leaders, self.survey)
         self.admin.check_limited_group = self.group_controls.check_limits
 

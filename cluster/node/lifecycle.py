@@ -61,6 +61,7 @@ class Lifecycle:
                         broker.messaging.deliveries.run_consumers(),
                         broker.messaging.retry_log_deleter.run_deletions(),
                         broker.messaging.member_notifier.run_member_sweeps(),
+                        broker.control_service.run_sweeps(),
                         self._join_cluster(),
                     )
                 ]

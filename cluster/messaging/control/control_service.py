@@ -3,8 +3,11 @@
 A change returns when this node has applied it. Pull is served here, too, so it obeys before the client has the answer.
 """
 
+import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups import controls
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
@@ -20,16 +23,19 @@ from ottla.cluster.messaging.control.control_messages import (
     Resume,
 )
 from ottla.cluster.messaging.control.purge_members import PurgeMembers
+from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.common.clock import Clock
 from ottla.common.wording import counted
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.group_controls import pause_of
 from ottla.kraft.metadata.records import GroupPause
-from ottla.kraft.metadata.requests import MarkPurged, SetGroupPause
+from ottla.kraft.metadata.requests import ClearGroupControl, MarkPurged, SetGroupPause
 from ottla.retries import topic_names
 
 NAMED_MEMBERS_MAX = 10
+SWEEP_S = 60.0
 _WHO_FOLLOWS = "only Pull, Consume and the handlers of release 0.7 or later do"
 
 
@@ -71,6 +77,26 @@ class ControlService:
             case Purge():
                 await self._purge(coordinator, query)
                 return ControlReply()
+
+    async def run_sweeps(self) -> None:
+        """Remove the controls of expired groups until cancelled. A pause that still holds stays, for new workers."""
+        while True:
+            await asyncio.sleep(SWEEP_S)
+            yield_budget = YieldBudget()
+            for group in self._admin.image.group_controls:
+                await yield_budget.pause()
+                # Another node coordinates the group, or the next sweep tries again.
+                with suppress(OttlaError):
+                    if self._is_obsolete(group):
+                        await self._admin.change(THIS_BROKER, ClearGroupControl(group=group), ATTEMPT_S)
+
+    def _is_obsolete(self, group: str) -> bool:
+        image = self._admin.image
+        if image.restore.key and not image.restore.completed_ms:
+            # The offsets are restored last.
+            return False
+        exists = self._coordinators.shard(group).require_loaded().exists(group)
+        return not exists and pause_of(image, group, self._clock.wall_ms()) is None
 
     def _topics(self, coordinator: Coordinator, group: str) -> tuple[str, ...]:
         """Return the topics with jobs. The records of a schedule are its state, so they are never purged."""

@@ -15,6 +15,8 @@ from ottla.cluster.metrics.positions import STUCK_S
 from ottla.cluster.security.audit.changes import change_events
 from ottla.common.formats import LEVEL_9
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.records import GroupPause, PartitionEnd
+from ottla.kraft.metadata.requests import MarkPurged, SetGroupPause
 from ottla.simulator.cluster import until
 from ottla.v1 import messaging_pb2 as pb
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -239,3 +241,19 @@ async def test_a_kafka_client_ignores_a_pause_whatever_its_client_id(client_id: 
         joined = await coordinator(queue).groups.join(ANYBODY, request, client)
         with pytest.raises(BrokerError, match=f"1 member would not follow that .*: stop {joined.member_id}"):
             await admin.pause_group(GROUP)
+
+
+async def test_of_a_group_that_has_expired_only_a_pause_that_still_holds_is_kept() -> None:
+    async with operated_queue("job") as (queue, admin):
+        await queue.pull()
+        await admin.purge_group(GROUP, await admin.plan_purge(GROUP))
+        broker = coordinator(queue)
+        ends = (PartitionEnd(broker.image.topics_by_name[TOPIC].topic_id, 0, 1, 0),)
+        for request in (
+            MarkPurged(group="purged", ends=ends, topics=(TOPIC,)),
+            SetGroupPause(group="was paused", pause=GroupPause("User:ann", 0, 1)),
+            SetGroupPause(group="is paused", pause=GroupPause("User:ann", 0)),
+        ):
+            await broker.admin.change(ANYBODY, request, None)
+        await asyncio.sleep(150)
+        assert broker.image.group_controls.keys() == {GROUP, "is paused"}
