@@ -14,11 +14,17 @@ from ottla.dead_letters.dead_letters import DeadLetters
 from ottla.simulator.cluster import until
 from ottla.v1 import groups_pb2
 from ottla.v1 import messaging_pb2 as pb
+from ottla.wire.messages.offset_commit import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.queues import GROUP, Queue, jobs, next_records, operated_queue
 from tests.simulation.messages.test_deleted_jobs import recreate
 from tests.simulation.messages.test_leases import CHANGES, LONG_MS, change_coordinator, coordinator, until_idle
 from tests.simulation.messages.test_queue_figures import _without_threads  # noqa: F401 - a fixture
+from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
@@ -230,3 +236,49 @@ async def test_a_plan_reaches_neither_another_group_nor_the_future() -> None:
         await admin.purge_group(GROUP, groups_pb2.PlanPurgeResponse(plan=edited.encode()))
         await queue.publish("newer")
         assert await queue.work() == ["newer"]
+
+
+async def test_a_reset_ends_the_purge_while_the_last_member_is_leaving() -> None:
+    async with operated_queue("done", "purged") as (queue, admin):
+        await queue.ack(await queue.pull(max_records=1))
+        await purge(admin)
+        assert await left(admin) == (0, 0, 0)
+        broker = coordinator(queue)
+        group = broker.coordinators.shard(GROUP).require_loaded().groups.consumer.groups[GROUP]
+        broker.messaging.pull_service._groups[GROUP].hand_over()
+        for _ in range(100_000):
+            await asyncio.sleep(0.00001)
+            if not group.current.members:
+                break
+        assert group.committed.members
+        assert not group.current.members
+        to_start = OffsetCommitRequestTopic(name=TOPIC, partitions=(OffsetCommitRequestPartition(),))
+        response = await broker.groups.commit(ANYBODY, OffsetCommitRequest(group_id=GROUP, topics=(to_start,)))
+        assert not response.topics[0].partitions[0].error_code
+        assert await queue.work() == ["done", "purged"]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_plan_is_refused_once_the_group_has_gone_back_before_its_count(is_deleted: bool) -> None:
+    async with operated_queue("dead", "counted") as (queue, admin):
+        # A dead letter keeps the retry log, whose deletion would outdate the plan, too.
+        await queue.nack(await queue.pull(max_records=1), reject=True)
+        await until_idle(queue)
+        plan = await admin.plan_purge(GROUP)
+        assert counts(plan.figures) == (1, 0, 0)
+        if is_deleted:
+            await admin.delete_group(GROUP)
+        await admin.alter_group_offsets(GROUP, {(TOPIC, 0): 0})
+        with pytest.raises(BrokerError, match="was reset or deleted since this plan"):
+            await admin.purge_group(GROUP, plan)
+        assert await queue.work() == ["dead", "counted"]
+
+
+async def test_a_plan_cannot_pass_a_topic_off_as_a_retry_log() -> None:
+    async with operated_queue("running", "ready") as (queue, admin):
+        await queue.pull(max_records=1)
+        plan = msgspec.msgpack.decode((await admin.plan_purge(GROUP)).plan, type=PurgePlan)
+        edited = msgspec.structs.replace(plan, sources=(), starts=(), retry_logs=plan.sources)
+        with pytest.raises(BrokerError, match="this is no plan"):
+            await admin.purge_group(GROUP, groups_pb2.PlanPurgeResponse(plan=edited.encode()))
+        assert not coordinator(queue).image.group_controls
