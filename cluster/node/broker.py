@@ -445,7 +445,9 @@ class Broker:
         members = PurgeMembers(self.messaging.deliveries)
         self.control_service = ControlService(self.coordinators, self.admin, members, self.clock)
         coordinators = self.rpc.register(CONTROL, self.control_service, self.group_location)
-        self.group_controls = ControlClient(coordinators, self.admin, self.messaging.leaders, self.survey)
+        self.group_controls = ControlClient(
+            coordinators, self.admin, self.messaging.leaders, self.survey, self.authorizer
+        )
         self.admin.check_limited_group = self.group_controls.check_limits
 
     def _metadata_changed(self, old: MetadataImage, new: MetadataImage) -> None:

@@ -251,7 +251,8 @@ class GroupServiceServicer:
     def PurgeGroup(self, request, context):
         """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
         The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
-        figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+        figures follow within seconds. A reset of the offsets ends the purge in its partitions. Until then, a repeat changes
+        nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

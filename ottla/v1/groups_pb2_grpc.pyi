@@ -87,7 +87,8 @@ class GroupServiceStub:
     PurgeGroup: _grpc.UnaryUnaryMultiCallable[_groups_pb2.PurgeGroupRequest, _groups_pb2.PurgeGroupResponse]
     """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
     The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
-    figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+    figures follow within seconds. A reset of the offsets ends the purge in its partitions. Until then, a repeat changes
+    nothing.
     """
 
 @_typing.type_check_only
@@ -149,7 +150,8 @@ class GroupServiceAsyncStub(GroupServiceStub):
     PurgeGroup: _aio.UnaryUnaryMultiCallable[_groups_pb2.PurgeGroupRequest, _groups_pb2.PurgeGroupResponse]  # type: ignore[assignment]
     """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
     The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
-    figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+    figures follow within seconds. A reset of the offsets ends the purge in its partitions. Until then, a repeat changes
+    nothing.
     """
 
 class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -304,7 +306,8 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_groups_pb2.PurgeGroupResponse, _abc.Awaitable[_groups_pb2.PurgeGroupResponse]]:
         """Finish the jobs and retries of a plan, and no job that was published after it. Jobs in progress are not retried.
         The records stay in the topic, and dead letters stay, too. It returns when the purge is stored, and the group's
-        figures follow within seconds. A repeat changes nothing. A reset of the offsets ends the purge in its partitions.
+        figures follow within seconds. A reset of the offsets ends the purge in its partitions. Until then, a repeat changes
+        nothing.
         """
 
 def add_GroupServiceServicer_to_server(servicer: GroupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -23,6 +23,8 @@ from ottla.cluster.messaging.control.purge_plan import PurgePlan, checked_plan
 from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange, PartitionLeaderClient
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.peers.rpc import RpcEndpoint
+from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
+from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.commands import command_line
@@ -51,7 +53,9 @@ class ControlClient:
         metadata_view: MetadataView,
         leaders: PartitionLeaderClient,
         collector: ClusterCollector,
+        authorizer: Authorizer,
     ) -> None:
+        self._authorizer = authorizer
         self._coordinators = coordinators
         self._metadata_view = metadata_view
         self._leaders = leaders
@@ -74,9 +78,13 @@ class ControlClient:
         if OFFSETS_TOPIC in self._metadata_view.image.topics_by_name:
             await self._ask(CheckLimits(group), ATTEMPT_S)
 
-    async def plan_purge(self, group: str, topic: str, timeout_s: float) -> tuple[PurgePlan, QueueFigures]:
+    async def plan_purge(
+        self, caller: Caller, group: str, topic: str, timeout_s: float
+    ) -> tuple[PurgePlan, QueueFigures]:
         """Return the present ends of one topic, or with "" of all that the group reads, and the jobs before them."""
         await self._check_level("purging a group")
+        if topic:
+            self._authorizer.authorize(caller, "PlanPurge", TOPIC, topic)
         checked = await self._ask(CheckPurge(group), timeout_s)
         topics, offsets = checked.topics, {(name, number): offset for name, number, offset in checked.offsets}
         describe = command_line("ottla groups describe {}", group)
@@ -85,6 +93,8 @@ class ControlClient:
         if not topics:
             raise InvalidRequestError(f"group {group} has no offsets, so it has no jobs to purge: see `{describe}`")
         topics = (topic,) if topic else topics
+        if not all(self._authorizer.allows(caller, "PlanPurge", TOPIC, name) for name in topics):
+            raise AuthorizationError.of_group_topic(caller, group)
         logs = [topic_names.retry_log(group, name) for name in topics]
         await self._metadata_view.refresh_topics([*topics, *logs])
         image = self._metadata_view.image

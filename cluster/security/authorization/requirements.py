@@ -150,7 +150,9 @@ REQUIRED: Mapping[str, Requirement] = {
     "PauseGroup": _CONTROL_GROUP,
     "ResumeGroup": _CONTROL_GROUP,
     "LimitGroup": _CONTROL_GROUP,
-    "PlanPurge": _PURGE,
+    "PlanPurge": Requirement(
+        {GROUP: Operation.DELETE, TOPIC: Operation.DESCRIBE}, "A plan shows the ends of its topics."
+    ),
     "PurgeGroup": _PURGE,
     "ShareGroupHeartbeat": Requirement({GROUP: Operation.READ, TOPIC: Operation.DESCRIBE}),
     "ShareFetch": _COMMIT,

@@ -1,6 +1,7 @@
 """A purge finishes the jobs that were counted, wherever they wait, and no others."""
 
 import asyncio
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -10,7 +11,9 @@ from ottla import Admin
 from ottla.client.errors import BrokerError
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.control.purge_plan import PurgePlan
+from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.dead_letters.dead_letters import DeadLetters
+from ottla.kraft.metadata.acls import ResourceKind
 from ottla.simulator.cluster import until
 from ottla.v1 import groups_pb2
 from ottla.v1 import messaging_pb2 as pb
@@ -282,3 +285,15 @@ async def test_a_plan_cannot_pass_a_topic_off_as_a_retry_log() -> None:
         with pytest.raises(BrokerError, match="this is no plan"):
             await admin.purge_group(GROUP, groups_pb2.PlanPurgeResponse(plan=edited.encode()))
         assert not coordinator(queue).image.group_controls
+
+
+async def test_a_plan_tells_nothing_about_a_topic_that_its_caller_may_not_describe() -> None:
+    async with operated_queue("job") as (queue, _):
+        await queue.pull()
+        broker = queue.cluster.brokers()[0]
+        denial = AuthorizationError(ResourceKind.TOPIC, "may not DESCRIBE")
+        broker.group_controls._authorizer = Mock(allows=Mock(return_value=False), authorize=Mock(side_effect=denial))
+        for topic in ("", TOPIC, "unread"):
+            with pytest.raises(AuthorizationError) as refused:
+                await broker.group_controls.plan_purge(ANYBODY, GROUP, topic, 5)
+            assert repr(TOPIC) not in str(refused.value)

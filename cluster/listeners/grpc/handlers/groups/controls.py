@@ -59,10 +59,10 @@ class GrpcGroupControls:
         return pb.LimitGroupResponse()
 
     async def plan_purge(
-        self, _caller: Caller, request: pb.PlanPurgeRequest, left_s: float | None
+        self, caller: Caller, request: pb.PlanPurgeRequest, left_s: float | None
     ) -> pb.PlanPurgeResponse:
         """Count the jobs that a purge would finish."""
-        plan, jobs = await self._controls.plan_purge(request.group_id, request.topic, max_wait_s(left_s))
+        plan, jobs = await self._controls.plan_purge(caller, request.group_id, request.topic, max_wait_s(left_s))
         counts = QueueFigures(jobs.ready, jobs.in_progress, jobs.retries)
         return pb.PlanPurgeResponse(figures=figures_message(counts), plan=plan.encode())
 
