@@ -295,9 +295,10 @@ def _dead_letter(headers: Callable[[], Any]) -> Sample:
     return _fixed(lambda: dict(headers()), decode, formats.DEAD_LETTER_RECORD)
 
 
-def _retry_headers() -> Parts:
+def _retry_headers(postponed: int = 0) -> Parts:
     kind = retry_log_records.RetryRecordType.IN_RETRY_LOG
-    mark = retry_log_records.RetryLogRecord(kind, 1, 2, 3, 4, 5, "how", "source", 6, 7, 8, 1, "why", "lease", 1, 9, "g")
+    mark = retry_log_records.RetryLogRecord(kind, 1, 2, 3, 4, 5, "how", "source", 6, 7, 8, 1, "why", "lease", 1)
+    mark = mark._replace(postponed=postponed, after=9, group="g")
     return dict([*mark.headers(), *retry_log_records.copy_headers(Record(2, NOW_MS, None, None, (("own", b"1"),)))])
 
 
@@ -392,6 +393,7 @@ SAMPLES = {
     ),
     "open dead letters": _text(_checkpoint, _read_checkpoint),
     "retry": _fixed(_retry_headers, _read_retry, formats.RETRY_LOG_RECORD),
+    "postponed retry": _fixed(partial(_retry_headers, 10), _read_retry),
     "dead letter": _dead_letter(lambda: dead_letter_records.dead_letter_headers([("own", b"1")], _ORIGIN, _REASON)),
     "decision about a dead letter": _dead_letter(
         lambda: dead_letter_records.decision_headers(dead_letter_records.DeadLetterVerdict.EDITED, [1], (), NOW_MS)
