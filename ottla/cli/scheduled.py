@@ -1,6 +1,7 @@
 """`ottla scheduled`: schedules, lists and cancels records that wait for their time."""
 
 import os
+import re
 from datetime import UTC, datetime
 from typing import Annotated, Any
 
@@ -18,6 +19,7 @@ from ottla.v1 import messaging_pb2 as pb
 
 PAGE_SIZE = 500
 SHOWN_CHARS = 60
+LIKE_AN_ID = re.compile(r"[0-9a-f]{16}/.|\d+-\d+-[0-9a-f]{16}-\d+$")
 PREVIOUS = {
     pb.SCHEDULED_OUTCOME_CANCELLED: " It replaces the record that waited.",
     pb.SCHEDULED_OUTCOME_TOO_LATE: " The record that had this name is already due, and still appears.",
@@ -137,6 +139,8 @@ def cancel(
         if counts.records(topic) != 0:
             exits.fail_unless_confirmed(f"cancelling everything for {topic}")
     answer = runner.ask_admin(bootstrap, lambda admin: admin.cancel_scheduled(topic, name, id_=id_, all_=all_))
+    if answer.outcome == pb.SCHEDULED_OUTCOME_NOTHING_WAITS and LIKE_AN_ID.match(name):
+        exits.fail(as_line(f"nothing waits under the name {name}, which looks like an id: put --id in front of it"))
     lines = [f"cancelled {counted(answer.cancelled, 'record')}"] if answer.cancelled else []
     if answer.too_late:
         lines.append(f"it is too late for {counted(answer.too_late, 'record')}, which may already be on the way")

@@ -53,7 +53,7 @@ class Cron(NamedTuple):
         except CronSimError as error:
             raise CronError(
                 f"cron({expression!r}): {error}; the fields are minute, hour, day of month, month and day of week, as "
-                "in '0 6 * * MON-FRI'"
+                "in '0 6 * * MON-FRI'. There are no shortcuts such as @daily"
             ) from None
         return cron
 

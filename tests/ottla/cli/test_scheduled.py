@@ -59,6 +59,8 @@ def test_scheduled_records_are_shown_counted_and_cancelled(
         asked = CliRunner().invoke(app, ["topics", "delete", "timers", "--bootstrap", cluster.bootstrap], input="no\n")
     assert "all its records and 2 scheduled ones?" in asked.stderr
 
+    for record in (named, published):
+        assert "put --id in front" in ottla(f"scheduled cancel timers {record['id']}").err
     assert ottla(f"scheduled cancel timers --id {published['id']} --json").facts["outcome"] == "cancelled"
     assert "use --yes" in ottla("scheduled cancel timers --all").err
     assert ottla("scheduled cancel timers --all --yes").out == "cancelled 1 record\n"

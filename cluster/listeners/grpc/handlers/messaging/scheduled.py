@@ -116,6 +116,8 @@ def _check_schedule(request: pb.ScheduleRequest) -> None:
         )
     if not request.HasField("record"):
         raise InvalidRequestError("the request has no record")
+    if request.delay_ms < 0:
+        raise InvalidRequestError(f"delay_ms is {request.delay_ms}: use 0 or more")
     if request.time_zone and not request.cron:
         raise InvalidRequestError("time_zone applies only to cron: omit it")
     if request.cron and (request.delay_ms or request.HasField("deliver_at") or request.record.timestamp_ms):
