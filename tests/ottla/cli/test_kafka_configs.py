@@ -30,7 +30,11 @@ def test_settings_of_a_group(ottla: Ottla, tool: str) -> None:
     assert ottla(f"{tool} --group billing --describe").out == shown
     assert ottla(f"{tool} --entity-type groups --describe").out == shown
     lines = ottla(f"{tool} --group billing --describe --all").out.splitlines(keepends=True)
-    assert [line.split("=")[0].strip() for line in lines[3:]] == sorted(SHARE_GROUP_KEYS)
+    assert [line.split("=")[0].strip() for line in lines[3:]] == [
+        "max.deliveries.per.second",
+        "max.in.progress",
+        *sorted(SHARE_GROUP_KEYS),
+    ]
     assert "".join(lines[:3]) == (
         "All configs for group billing are:\n"
         f"  {HEARTBEAT}=5000 sensitive=false synonyms={{DEFAULT_CONFIG:group.{HEARTBEAT}=5000}}\n" + session

@@ -101,6 +101,8 @@ def _moving_and_settings(run: Operator, cluster: LocalCluster) -> None:
     run("groups reset-offsets billing --topic orders --to-earliest --execute")
     assert "billing" in run("groups describe GROUP", GROUP="billing")
     assert "billing" in run("groups describe --all-groups")
+    assert "was not paused" in run("groups resume GROUP", GROUP="billing")
+    run("scheduled list TOPIC", TOPIC="orders")
     run("topics alter __consumer_offsets --config segment.bytes=1048576 --config delete.retention.ms=600000")
     run("topics configs orders --set retention.ms=3600000")
     assert "log.retention.ms" in run("cluster configs")
