@@ -374,7 +374,7 @@ def a_repeated_request_is_carried_out_again(patch: pytest.MonkeyPatch) -> None:
 @found_by(TIMERS, "wrong-timer")
 def a_run_repeats_its_predecessor(patch: pytest.MonkeyPatch) -> None:
     def moved_to(original: Any, due_ms: int, *batch: Any) -> Any:
-        return [(name, replace(value, due_ms=due_ms)) for name, value in original(due_ms - due_ms % 60_000, *batch)]
+        return [(name, replace(value, due_ms=due_ms)) for name, value in original(due_ms - due_ms % 4000, *batch)]
 
     wrap(patch, cron_runs, "moved_to", moved_to)
 
