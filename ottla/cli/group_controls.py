@@ -1,6 +1,5 @@
 """`ottla groups pause`, `resume` and `purge`: control a queue while its workers run."""
 
-from datetime import datetime
 from typing import Annotated, Any
 
 import typer
@@ -8,6 +7,7 @@ import typer
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import Group
 from ottla.cli.terminal import as_line, echo
+from ottla.cli.times import local_time
 from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError
 from ottla.client.maintenance.scheduled_counts import ScheduledCounts, scheduled_counts
@@ -37,7 +37,7 @@ def pause(
         )
     begun = runner.ask_admin(bootstrap, lambda admin: admin.pause_group(group, duration_s))
     resume_command = f"`{command_line('ottla groups resume {}', group)}`"
-    end = f"{_local_time(begun.until_ms)}, or until {resume_command}" if begun.HasField("until_ms") else resume_command
+    end = f"{local_time(begun.until_ms)}, or until {resume_command}" if begun.HasField("until_ms") else resume_command
     reports.report(json, {"group": group, "pause": pause_as_json(begun)}, as_line(f"{group} is paused until {end}"))
 
 
@@ -49,7 +49,7 @@ def resume(group: Group, bootstrap: params.Bootstrap = params.DEFAULT_BOOTSTRAP,
     ended = runner.ask_admin(bootstrap, lambda admin: admin.resume_group(group))
     text = f"{group} was not paused"
     if ended is not None:
-        text = f"{group} is resumed: {ended.principal} had paused it at {_local_time(ended.since_ms)}"
+        text = f"{group} is resumed: {ended.principal} had paused it at {local_time(ended.since_ms)}"
     reports.report(json, {"group": group, "ended": None if ended is None else pause_as_json(ended)}, as_line(text))
 
 
@@ -117,7 +117,3 @@ def _counts_text(counts: dict[str, int | None]) -> str:
         f"an unknown number of {plural}" if count is None else counted(count, singular, plural)
         for count, (singular, plural) in zip(counts.values(), nouns, strict=True)
     )
-
-
-def _local_time(time_ms: int) -> str:
-    return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(timespec="seconds")

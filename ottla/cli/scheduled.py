@@ -10,7 +10,7 @@ import typer
 from ottla.cli import exits, params, reports, runner
 from ottla.cli.completion import Topic
 from ottla.cli.terminal import as_line, echo
-from ottla.cli.times import FORMATS, echo_time, time_ms
+from ottla.cli.times import FORMATS, echo_time, local_time, time_ms
 from ottla.client.admin import Admin
 from ottla.client.json_records import scheduled_fields
 from ottla.client.maintenance.scheduled_counts import scheduled_counts
@@ -72,7 +72,7 @@ def set_(
     )
     due_ms = scheduled.deliver_at.ToMilliseconds()
     facts = {"topic": topic, "name": name, "id": scheduled.id, "deliver_at_ms": due_ms}
-    line = f"{name} is due {'next ' if cron else ''}at {_local(due_ms)}.{PREVIOUS.get(scheduled.previous, '')}"
+    line = f"{name} is due {'next ' if cron else ''}at {local_time(due_ms)}.{PREVIOUS.get(scheduled.previous, '')}"
     reports.report(json, facts | {"previous": _outcome(scheduled.previous)}, as_line(line))
 
 
@@ -155,14 +155,10 @@ def _outcome(outcome: pb.ScheduledOutcome.ValueType) -> str:
     return pb.ScheduledOutcome.Name(outcome).removeprefix("SCHEDULED_OUTCOME_").lower()
 
 
-def _local(wall_ms: int) -> str:
-    return datetime.fromtimestamp(wall_ms / 1000, UTC).astimezone().isoformat(timespec="seconds")
-
-
 def _row(row: dict[str, Any]) -> list[object]:
     repeats = f"{row['cron']} {row['time_zone']}" if row["cron"] else None
     content = ("(too large)",) * 2 if row["too_large"] else (_excerpt(row["key"]), _excerpt(row["value"]))
-    return [_local(row["deliver_at_ms"]), row["name"] or None, repeats, *content, row["id"]]
+    return [local_time(row["deliver_at_ms"]), row["name"] or None, repeats, *content, row["id"]]
 
 
 def _excerpt(data: str | dict[str, str] | None) -> str | None:

@@ -41,6 +41,11 @@ def time_ms(text: str, option: str) -> int:
     return parsed_ms
 
 
+def local_time(wall_ms: int) -> str:
+    """Return a time since 1970 in the local zone, as `time_ms` reads it."""
+    return datetime.fromtimestamp(wall_ms / 1000, UTC).astimezone().isoformat(timespec="seconds")
+
+
 def echo_time(option: str, understood_ms: int) -> None:
     """Say on standard error how an option was understood. Commands do so before they change something."""
     utc = datetime.fromtimestamp(understood_ms / 1000, UTC)
