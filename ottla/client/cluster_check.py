@@ -9,18 +9,20 @@ from typing import NamedTuple
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import suppress_codes
-from ottla.client.maintenance.scheduled_counts import list_command, scheduled_counts
+from ottla.client.maintenance.scheduled_counts import list_command
 from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
 from ottla.client.producer import Producer
 from ottla.client.repair import damage_in, describe_log_dirs
 from ottla.client.retention_check import disk_warnings, group_warnings
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
 from ottla.common.commands import command_line
+from ottla.common.formats import LEVEL_9
 from ottla.common.wording import counted, named_nodes
 from ottla.common.writable import is_writable
 from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
 from ottla.v1 import admin_pb2 as pb
+from ottla.v1.messaging_pb2 import ScheduledCount
 
 TOPIC = "__ottla_check"
 """The topic of the test record, with one partition and a retention of an hour."""
@@ -111,9 +113,12 @@ class _CheckAttempt:
             limits = sorted({reason for response in responses for reason in response.reached_share_limits})
             warnings += [f"new share groups or their partitions are refused, as {reason}" for reason in limits]
             warnings += sorted({warning for response in responses for warning in response.share_warnings})
-            self.waits_for = "the number of scheduled records"
-            # With other problems, their coordinators may be unavailable.
-            problems = problems or await _held_records(admin, topics, warnings)
+            if any(broker.max_metadata_level < LEVEL_9 for broker in cluster.brokers):
+                warnings.append("scheduled records are not checked until all nodes are upgraded")
+            elif not problems:
+                # With other problems, their coordinators may be unavailable.
+                self.waits_for = "the number of scheduled records"
+                problems = _held_records(await admin.count_scheduled())
             if problems:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
             self.waits_for = "the offsets of the groups"
@@ -127,12 +132,9 @@ class _CheckAttempt:
         return Finding([], len(cluster.brokers), partitions, round_trip_s, warnings)
 
 
-async def _held_records(admin: Admin, topics: Sequence[pb.Topic], warnings: list[str]) -> list[str]:
-    """Name the topics whose scheduled records are refused. A release that cannot count them gets a warning."""
-    counts = (await scheduled_counts(admin, [topic.name for topic in topics if not topic.internal])).by_topic
-    if counts is None:
-        warnings.append("scheduled records were not checked, because their coordinators have not answered")
-    held = [count for count in (counts or {}).values() if count.held]
+def _held_records(counts: Sequence[ScheduledCount]) -> list[str]:
+    """Name the topics whose scheduled records are refused."""
+    held = [count for count in counts if count.held]
     return [
         f"{counted(count.held, 'scheduled record is', 'scheduled records are')} held back from {count.topic} "
         f"({count.held_because}): `{list_command(count.topic)}` shows which"

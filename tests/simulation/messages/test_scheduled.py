@@ -1,20 +1,27 @@
 """Scheduled records on whole brokers: names, cancellations, the list, cron, and records that come to be refused."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
-from itertools import pairwise
+from itertools import batched, pairwise
 from zoneinfo import ZoneInfo
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.client.admin import Admin
 from ottla.client.cluster_check import check_cluster
 from ottla.client.errors import BrokerError, ClientError
 from ottla.client.topic_copy import TopicCopy
+from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError
 from ottla.cluster.listeners.grpc.handlers.messaging.scheduled import GrpcScheduled
 from ottla.cluster.messaging.delays import delay_leader
+from ottla.cluster.messaging.delays.receipts import request_receipt_key
+from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayTarget, Receipt
+from ottla.cluster.messaging.delays.requests import ApplyChange
+from ottla.cluster.messaging.delays.schedule_leader import ScheduleLeader
+from ottla.cluster.messaging.delays.stored_batches import locked, read_batch
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import ErrorCode, OttlaError
@@ -56,10 +63,14 @@ class Schedules:
 
     @property
     def machine(self):
+        return self.shard.machine
+
+    @property
+    def shard(self):
         (shard,) = (
             each for broker in self.cluster.brokers() for each in broker.messaging.delay_leader.runtime.served()
         )
-        return shard.machine
+        return shard
 
     async def publish(self, *pairs: tuple[str, str], delay_ms: int, request_id: str = "") -> None:
         records = [Record(key_text=key, value_text=value) if key else Record(value_text=value) for key, value in pairs]
@@ -488,3 +499,49 @@ async def test_the_records_of_a_deleted_topic_give_up_their_room() -> None:
         await s.admin.delete_topic("other")
         await until(lambda: len(s.machine.waiting) == 1, 70, "one record")
         assert len(await s.listed()) == 1
+
+
+async def test_a_cluster_whose_scheduled_records_cannot_be_counted_is_not_called_healthy(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def still_loading(*_arguments):
+        raise CoordinatorLoadInProgressError("this node is still reading its log")
+
+    async with schedules() as s:
+        assert not (await check_cluster(s.bootstrap, wait_s=20)).problems
+        monkeypatch.setattr(ScheduleLeader, "handle_rpc", still_loading)
+        (problem,) = (await check_cluster(s.bootstrap)).problems
+        assert "scheduled records" in problem
+
+
+@pytest.mark.level("nightly")
+async def test_a_node_at_its_real_limits_refuses_more_and_recovers() -> None:
+    async def fill(records: Iterable[DelayRecord]) -> None:
+        """Through the coordinator's log, but a thousand at a time."""
+        for portion in batched(records, 1000, strict=False):
+            async with locked(s.shard, set()) as lock:
+                await s.shard.call(ApplyChange(portion, lock))
+
+    async with schedules() as s:
+        await s.publish(("k", "v"), delay_ms=86_400_000)
+        (first,) = s.machine.waiting.values()
+        value = (await read_batch(s.shard, first, 2)).value
+        names = (str(DelayKey(DelayTarget(TOPIC, 0), number)) for number in range(delay_leader.WAITING_MAX - 2))
+        await fill(DelayRecord(name, replace(value, place=None)) for name in names)
+        await s.admin.schedule(TOPIC, "last", b"", delay="1d")
+        await s.fail_over()
+        assert [count.records for count in await s.admin.count_scheduled()] == [250_000]
+        for one_more in (s.admin.schedule(TOPIC, "other", b"", delay="1d"), s.publish(("k", "v"), delay_ms=1000)):
+            with raises_code(ErrorCode.RECORD_LIST_TOO_LARGE):
+                await one_more
+        assert (await s.admin.schedule(TOPIC, "last", b"replaced", delay="1d")).previous == CANCELLED
+        assert (await s.admin.cancel_scheduled(TOPIC, all_=True)).cancelled == 250_000
+
+        missing = range(delay_leader.RECEIPTS_MAX - len(s.machine.receipts) - 1)
+        await fill(DelayRecord(request_receipt_key("cancel", number), Receipt()) for number in missing)
+        await s.admin.schedule(TOPIC, "last", b"", delay="1d")
+        assert len(s.machine.receipts) == 500_000
+        with pytest.raises(OttlaError, match="send it later"):
+            await s.admin.schedule(TOPIC, "other", b"", delay="1d")
+        await until(lambda: not s.machine.receipts, KEPT_MS / 1000 + 20, "no receipts")
+        assert (await s.admin.schedule(TOPIC, "other", b"", delay="1d")).previous == NOTHING
