@@ -10,7 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ottla.cluster.messaging.delays.cron_runs import next_due_ms
-from ottla.cluster.messaging.delays.receipts import CANCELLED_BATCH, batch_receipt_key
+from ottla.cluster.messaging.delays.receipts import batch_receipt_key
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayValue, Outcome, Receipt
 from ottla.cluster.messaging.delays.regrouping import Part
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery
@@ -95,7 +95,8 @@ def cancel_record(machine: DelayStateMachine, batch: StoredBatch, index: int) ->
 
 def prevent_repeats(delivery: PendingDelivery) -> list[DelayRecord]:
     """Return the receipt that keeps a repeated Publish from storing a batch again. Schedule has written its own."""
-    return [] if delivery.label else [DelayRecord(batch_receipt_key(delivery.lock_key), CANCELLED_BATCH)]
+    receipt = Receipt(fingerprint=delivery.fingerprint)
+    return [] if delivery.label else [DelayRecord(batch_receipt_key(delivery.lock_key), receipt)]
 
 
 def _end_runs(batch: StoredBatch) -> list[DelayRecord]:

@@ -11,11 +11,12 @@ from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.messaging.delays.receipts import ROUND_MS
-from ottla.cluster.messaging.delays.records import ANY_KEY, DelayKey, DelayTarget, DelayValue, decode
+from ottla.cluster.messaging.delays.receipts import ROUND_MS, batch_receipt_key
+from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
 from ottla.cluster.messaging.delays.requests import ApplyChange, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
-from ottla.cluster.messaging.publishing.repeated_requests import check_same
+from ottla.cluster.messaging.delays.summary import UNKNOWN_RECORDS, BatchSummary
+from ottla.cluster.messaging.publishing.repeated_requests import check_same, reused_id
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriable_refusal
 from ottla.common import formats
 from ottla.common.clock import Clock
@@ -58,7 +59,7 @@ class DelayedBatch(msgspec.Struct, frozen=True, array_like=True):
     partitions: int
     due_ms: int
     delay_ms: int | None = None
-    key_bits: int = ANY_KEY
+    summary: BatchSummary = UNKNOWN_RECORDS
 
 
 class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -140,17 +141,23 @@ class DelayLeader:
 
 def _store_request(target: DelayTarget, request: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
     name = DelayKey(target, parse_header(delay.batch).producer_id)
-    value = DelayValue(delay.due_ms, request.topic_id, delay.partitions, delay.batch, version, delay.key_bits)
+    key_bits, fingerprint = delay.summary
+    value = DelayValue(
+        delay.due_ms, request.topic_id, delay.partitions, delay.batch, version, key_bits, fingerprint=fingerprint
+    )
     return StoreDelay(name, value, delay.delay_ms)
 
 
 async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
-    """Store a batch. Raises InvalidRecordError if other records wait, or are being stored, under its request id."""
+    """Store a batch. Raises InvalidRecordError if a request with other records has its id."""
     name, batch, target = str(request.name), request.value.batch, str(request.name.target)
     known, uncommitted = shard.machine.waiting.get(name), shard.machine.uncommitted.setdefault(name, [])
     uncommitted.append(batch)
     try:
-        if known is not None:
+        if receipt := shard.machine.receipts.get(batch_receipt_key(name)):
+            if len({receipt.fingerprint, request.value.fingerprint} - {b""}) > 1:
+                raise reused_id(target)
+        elif known is not None:
             if (value := await shard.read_value_at(known.offset)) is not None:
                 await check_same(decode(value).batch, batch, target)
         elif len(uncommitted) > 1:

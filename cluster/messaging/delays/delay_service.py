@@ -16,6 +16,7 @@ from ottla.cluster.messaging.delays.known_batches import FIND_BATCH, FindBatch, 
 from ottla.cluster.messaging.delays.partition_delivery import CONCURRENT_SENDS_MAX, DeliveryContext, log
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.delays.reused_ids import ReusedIds
+from ottla.cluster.messaging.delays.summary import BatchSummary
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import (
     ATTEMPT_S,
@@ -31,6 +32,7 @@ from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.clock import Clock
+from ottla.common.concurrency import run_to_their_ends
 from ottla.common.formats import LEVEL_9
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
@@ -65,8 +67,7 @@ class DelayedRequest(NamedTuple):
     partitions: int
     """The topic's number of partitions, or 0 if the client chose this one."""
     due: DueTime
-    key_bits: int
-    """See `key_bits_of`."""
+    summary: BatchSummary
 
 
 def _leader_in(image: MetadataImage, target: DelayTarget) -> int | None:
@@ -163,11 +164,14 @@ class DelayService:
 
     async def was_delayed(self, target: DelayTarget, batch: bytes, due_ms: int) -> bool:
         """Return whether a batch whose time has passed repeats one that may be cancelled. Raises OttlaError."""
-        image = self._admin.image
         is_recent = due_ms > self.clock.wall_ms() - KEPT_MS - SKEW_MAX_MS
-        if not is_recent or image.metadata_level < LEVEL_9 or DELAYS_TOPIC not in image.topics_by_name:
+        return is_recent and await self._is_known(target, batch, ATTEMPT_S)
+
+    async def _is_known(self, target: DelayTarget, batch: bytes, timeout_s: float) -> bool:
+        image = self._admin.image
+        if image.metadata_level < LEVEL_9 or DELAYS_TOPIC not in image.topics_by_name:
             return False
-        return await self._known.call_target(FindBatch(*target, parse_header(batch).producer_id), ATTEMPT_S)
+        return await self._known.call_target(FindBatch(*target, parse_header(batch).producer_id), timeout_s)
 
     def own_topic(self) -> TopicImage:
         """Return `__delayed_records`. If it does not exist, begin to create it, and raise a retriable error."""
@@ -194,8 +198,8 @@ class DelayService:
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
         settled = await self._settle_used_ids(target, requests, orders)
         batches = [
-            DelayedBatch(batch, count, due.wall_ms, due.delay_ms, key_bits)
-            for index, (batch, count, due, key_bits) in enumerate(requests)
+            DelayedBatch(batch, count, due.wall_ms, due.delay_ms, summary)
+            for index, (batch, count, due, summary) in enumerate(requests)
             if index not in settled
         ]
         results: list[int | Refusal] = []
@@ -218,10 +222,15 @@ class DelayService:
         batches = [request.batch for request in requests]
         try:
             used = await self._reused_ids.find(target, batches, ID_CHECK_SHARE * ATTEMPT_S)
+            # A batch that has lost a cancelled record differs from its own repeat. Its coordinator can tell.
+            is_known = await run_to_their_ends(
+                self._is_known(target, batches[index], ID_CHECK_SHARE * ATTEMPT_S) for index in used.reasons
+            )
         except OttlaError:
             # Delayed records do not need their topic's leader yet. If their id is in use, they get another when due.
             return {}
-        reasons, delivered = used.reasons, set(used.delivered)
+        reasons = {index: why for (index, why), known in zip(used.reasons.items(), is_known, strict=True) if not known}
+        delivered = set(used.delivered)
         settled: dict[int, int | Refusal] = {}
         by_order: dict[int, Refusal] = {}
         for index, order in enumerate(orders):

@@ -18,7 +18,6 @@ RECEIPTS_KEY = RECEIPT_PREFIX
 ROUND_MS = 10_000
 """The receipts of this much time expire together, so that their tombstones share batches."""
 EXPIRED_PER_STEP = 1000
-CANCELLED_BATCH = Receipt()
 
 
 def batch_receipt_key(name: str) -> str:
@@ -62,7 +61,7 @@ class Receipts:
         """Apply a committed record, after `prepare`."""
         self._receipts.pop(key, None)
         if receipt is not None:
-            self._receipts[key] = CANCELLED_BATCH if receipt == CANCELLED_BATCH else receipt, self._expiry_ms
+            self._receipts[key] = receipt, self._expiry_ms
 
     def expire(self, now_ms: int) -> CoordinatorStep[DelayRecord]:
         """Delete some of the expired receipts."""

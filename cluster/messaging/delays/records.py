@@ -102,6 +102,8 @@ class DelayValue(msgspec.Struct, frozen=True, array_like=True):
     """The `indexes` of records that must not be delivered. They stay, so that a repeat equals the batch."""
     named: NamedVersion | None = None
     origin: Origin | None = None
+    fingerprint: bytes = b""
+    """Of the records as they were published, if it is known. It tells a repeat from another request with its id."""
 
     @property
     def indexes(self) -> Sequence[int]:

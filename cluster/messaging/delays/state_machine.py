@@ -89,6 +89,7 @@ class PendingDelivery(msgspec.Struct, gc=False, eq=False):
     """See `label_of`. It is empty without a name."""
     repeats: bool = False
     origin: Origin | None = None
+    fingerprint: bytes = b""
     known_until_ms: int = 0
     """0 if it was not sent yet. Otherwise it may already be in its partition and must not go to another one; until this
     time the partition's log recognizes its request id.
@@ -238,6 +239,7 @@ class DelayStateMachine:
         place = offset << PLACE_BITS if value.place is None else value.place
         delivery = self.waiting[name] = PendingDelivery(name, value.due_ms, offset, place, topic, stage)
         delivery.key_bits, delivery.repeats, delivery.origin = value.key_bits, value.repeats, value.origin
+        delivery.fingerprint = value.fingerprint
         topic.batches += 1
         self._count(delivery, value.records)
         if value.named is not None:

@@ -38,7 +38,7 @@ async def check_same(stored: Buffer, sent: Buffer, partition_name: str) -> None:
     """
     stored_header, sent_header = parse_header(stored), parse_header(sent)
     if stored_header.records_count != sent_header.records_count:
-        raise _reused(partition_name)
+        raise reused_id(partition_name)
     if stored_header.compression == Compression.NONE:
         stored_records = memoryview(stored)[HEADER_BYTES : stored_header.size]
         if stored_records == memoryview(sent)[HEADER_BYTES : sent_header.size]:
@@ -48,17 +48,19 @@ async def check_same(stored: Buffer, sent: Buffer, partition_name: str) -> None:
         records = await run_in_cpu_thread(decode_batch, stored)
     yield_budget = YieldBudget()
     for stored_record, sent_record in zip(records, decode_batch(sent), strict=True):
-        if _content(stored_record) != _content(sent_record):
-            raise _reused(partition_name)
+        if content_of(stored_record) != content_of(sent_record):
+            raise reused_id(partition_name)
         await yield_budget.pause()
 
 
-def _reused(partition_name: str) -> InvalidRecordError:
+def reused_id(partition_name: str) -> InvalidRecordError:
+    """Return the error for a request whose id an earlier one with other records has."""
     return InvalidRecordError(
         f"an earlier request with this id contained other records for {partition_name}, and these were not stored: "
         "give each request its own id"
     )
 
 
-def _content(record: Record) -> object:
+def content_of(record: Record) -> object:
+    """Return what a repeated request must not change."""
     return record.key, record.value, [header for header in record.headers if header[0] != EXPIRES_AT]

@@ -368,6 +368,10 @@ SAMPLES = {
         lambda _key, value: delays.decode(value),
         formats.DELAYED_RECORD,
     ),
+    "delayed record with a fingerprint": _record(
+        delays.DelayRecord(_DELAYED[0], delays.DelayValue(NOW_MS, TOPIC_ID, 4, b"batch", 2, fingerprint=b"f")),
+        lambda _key, value: delays.decode(value),
+    ),
     "receipt of a scheduled record": _record(
         delays.DelayRecord(request_receipt_key("cancel", 255), _RECEIPT),
         lambda key, value: (key, delays.decode_receipt(value)),

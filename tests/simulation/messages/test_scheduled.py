@@ -545,3 +545,22 @@ async def test_a_node_at_its_real_limits_refuses_more_and_recovers() -> None:
             await s.admin.schedule(TOPIC, "other", b"", delay="1d")
         await until(lambda: not s.machine.receipts, KEPT_MS / 1000 + 20, "no receipts")
         assert (await s.admin.schedule(TOPIC, "other", b"", delay="1d")).previous == NOTHING
+
+
+async def test_other_records_with_the_id_of_a_cancelled_request_are_refused() -> None:
+    async with schedules() as s:
+        await s.publish(("k", "cancelled"), delay_ms=100_000, request_id="order-4711")
+        await s.admin.cancel_scheduled(TOPIC, all_=True)
+        await s.fail_over()
+        with pytest.raises(OttlaError, match="give each request its own id"):
+            await s.publish(("k", "other"), delay_ms=100_000, request_id="order-4711")
+
+
+async def test_the_repeat_of_a_request_that_was_delivered_without_one_record_succeeds() -> None:
+    async with schedules() as s:
+        records = ("k", "cancelled"), ("k", "kept")
+        await s.publish(*records, delay_ms=5000, request_id="a")
+        await s.admin.cancel_scheduled(TOPIC, id_=(await s.listed())[0].id)
+        await s.until_nothing_waits()
+        await s.publish(*records, delay_ms=5000, request_id="a")
+        assert (await s.listed(), s.values) == ([], ["kept"])

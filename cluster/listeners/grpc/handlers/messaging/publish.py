@@ -15,7 +15,8 @@ from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.handlers import packing
 from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
 from ottla.cluster.messaging.delays.due_time import DueTime
-from ottla.cluster.messaging.delays.records import ANY_KEY, DelayTarget, key_bits_of
+from ottla.cluster.messaging.delays.records import DelayTarget
+from ottla.cluster.messaging.delays.summary import UNKNOWN_RECORDS, BatchSummary, summary_of
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishNotConfirmedError, PublishOrder
 from ottla.cluster.security.caller import Caller
@@ -56,8 +57,8 @@ class PartitionPublish(NamedTuple):
     """When to deliver the records; None for at once."""
     has_own_times: bool = False
     """Whether the client has set a timestamp in the request. Otherwise they are all from this node's clock."""
-    key_bits: int = ANY_KEY
-    """Of a delayed batch: see `key_bits_of`."""
+    summary: BatchSummary = UNKNOWN_RECORDS
+    """It is known for a request with a time."""
 
 
 class GrpcPublish:
@@ -100,12 +101,12 @@ class GrpcPublish:
         self, caller: Caller, publish: PartitionPublish, max_wait_s: float, order: PublishOrder | None = None
     ) -> Outcome:
         """Begin to publish a request's batch for one partition."""
-        topic, partition, _, batch, partitions, due, _, key_bits = publish
+        topic, partition, _, batch, partitions, due, _, summary = publish
         max_wait_s = self.limit_wait(max_wait_s)
         if due is None:
             return self._handler.submit(caller, topic, partition, batch, max_wait_s, order)
         return self._delays.submit(
-            DelayTarget(topic, partition), DelayedRequest(batch, partitions, due, key_bits), max_wait_s, order
+            DelayTarget(topic, partition), DelayedRequest(batch, partitions, due, summary), max_wait_s, order
         )
 
     def limit_wait(self, max_wait_s: float) -> float:
@@ -214,10 +215,9 @@ def _packed(
     packer = PublishPacker(caller, request.request_id or uuid4().hex, now_ms, due)
     packer.add(request, partitions)
     publishes = packer.build(0 if request.HasField("partition") else partitions)
-    if due is None:
+    if due is None and not request.HasField("deliver_at"):
         return publishes
-    keys = [packing.key_of(record) for record in request.records]
-    return [each._replace(key_bits=key_bits_of(keys[at] for at in each.positions)) for each in publishes]
+    return [publish._replace(summary=summary_of(publish.batch)) for publish in publishes]
 
 
 class PublishPacker:

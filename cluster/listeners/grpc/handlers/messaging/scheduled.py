@@ -55,7 +55,7 @@ class GrpcScheduled:
         )
         (batch,) = await self._publish.encode_batches(caller, publish, due=due)
         target = DelayTarget(batch.topic, batch.partition)
-        new = NewVersion(target, batch.partitions, batch.batch, batch.key_bits, due, named)
+        new = NewVersion(target, batch.partitions, batch.batch, batch.summary.key_bits, due, named)
         receipt = await self._service.schedule(caller, request.request_id, new, self._max_wait_s(time_left_s))
         return pb.ScheduleResponse(
             id=str(VersionId(receipt.number, request.name)),
