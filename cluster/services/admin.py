@@ -27,11 +27,11 @@ from ottla.kraft.metadata.configs import accepted_without_effect, lowered_values
 from ottla.kraft.metadata.effective_config import broker_value, store_url, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.group_config import NO_LIMITS, PULL_KEYS, parse_limits
-from ottla.kraft.metadata.group_controls import require_level
 from ottla.kraft.metadata.records import CLUSTER, ResourceType
 from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
 from ottla.kraft.metadata.replies import Reply
 from ottla.kraft.metadata.requests import AlterConfigs, ControllerRequest, CreatePartitions, CreateTopics, DeleteTopics
+from ottla.kraft.metadata.required_level import require_level
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.kraft.metadata_cache import Metadata
 

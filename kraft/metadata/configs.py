@@ -18,13 +18,13 @@ from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import check, check_finished_retention, check_together, topic_resource
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
 from ottla.kraft.metadata.group_config import GROUP_KEYS, PULL_KEYS, check_group
-from ottla.kraft.metadata.group_controls import require_level
 from ottla.kraft.metadata.kafka_settings import is_ignored, is_ignored_for_topics
 from ottla.kraft.metadata.records import CLUSTER, Config, ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_changes import check_store_is_unused
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics
+from ottla.kraft.metadata.required_level import require_level
 
 _ELECTION_KEYS = frozenset([*SAFETY_KEYS, *(TOPIC_SYNONYMS[key] for key in SAFETY_KEYS)])
 

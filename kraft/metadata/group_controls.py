@@ -13,22 +13,12 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from ottla.common.formats import LEVEL_9
 from ottla.kraft.metadata.draft import ControllerResult, Draft
-from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import GroupControl, GroupPause, PartitionEnd
 from ottla.kraft.metadata.replies import Done
 from ottla.kraft.metadata.requests import ClearGroupControl, MarkPurged, SetGroupPause
-
-
-def require_level(metadata_level: int, what: str) -> None:
-    """Raise UnsupportedMetadataLevelError while the cluster may have nodes that would ignore `what`."""
-    if metadata_level < LEVEL_9:
-        raise UnsupportedMetadataLevelError(
-            f"{what} needs metadata level {LEVEL_9}, but the cluster has {metadata_level}: see "
-            "docs/operations/upgrades.md"
-        )
+from ottla.kraft.metadata.required_level import require_level
 
 
 def pause_of(image: MetadataImage, group: str, now_ms: int) -> GroupPause | None:

@@ -10,7 +10,7 @@ from ottla.cli.terminal import as_line, echo
 from ottla.cli.times import local_time
 from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError
-from ottla.client.maintenance.scheduled_counts import ScheduledCounts, scheduled_counts
+from ottla.client.maintenance.scheduled_counts import ScheduledCounts, purged_topics, scheduled_counts
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
 from ottla.v1.groups_pb2 import GroupPause, QueueFigures
@@ -89,9 +89,7 @@ def purge(
 
 async def _scheduled(admin: Admin, group: str, topic: str | None) -> ScheduledCounts:
     try:
-        return await scheduled_counts(
-            admin, [topic] if topic else [each.topic for each in await admin.group_offsets(group)]
-        )
+        return await scheduled_counts(admin, await purged_topics(admin, group, topic))
     except BrokerError:
         # The right to purge includes that to describe the group, but its coordinator may just be moving.
         return ScheduledCounts(None)

@@ -30,9 +30,9 @@ from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.commands import command_line
 from ottla.common.concurrency import map_at_once
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.group_controls import require_level
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import GroupPause, PartitionEnd
+from ottla.kraft.metadata.required_level import require_level
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.retries import topic_names
 from ottla.retries.core.queue_figures import QueueFigures, total_figures

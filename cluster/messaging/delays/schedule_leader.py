@@ -93,10 +93,10 @@ class ScheduleLeader:
         name = DelayKey(DelayTarget(request.topic, request.partition), parse_header(request.value.batch).producer_id)
 
         async def decide() -> Change:
-            latest = await read_batches(shard, shard.machine.versions_of(label)[-1:], request.value.version)
+            latest = await read_batches(shard, shard.machine.versions_of(label)[-1:], self._leader.format_version)
             if not latest:
                 self._leader.require_room()
-            now_ms, value = self._clock.wall_ms(), request.value
+            now_ms, value = self._clock.wall_ms(), replace(request.value, version=self._leader.format_version)
             if named.cron:
                 # By this clock, the runs of an earlier version are either due or replaced.
                 first_ms = cron_runs.next_due_ms(named, now_ms, now_ms)

@@ -42,7 +42,8 @@ from ottla.common import formats
 from ottla.common.callbacks import Callbacks
 from ottla.common.concurrency import run_to_their_ends
 from ottla.common.wording import counted
-from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
+from ottla.kraft.metadata.errors import UnknownTopicError
+from ottla.kraft.metadata.required_level import require_level
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.storage.producers.request_ids import id_of
 
@@ -102,7 +103,7 @@ class ScheduleService:
         """Store a named record in place of the one that waits."""
         (topic, partition), partitions, batch, key_bits, due, named = new
         topic_id = await self._topic_to_change("Schedule", topic)
-        value = DelayValue(due.wall_ms, topic_id, partitions, batch, self._version, key_bits, named=named)
+        value = DelayValue(due.wall_ms, topic_id, partitions, batch, key_bits=key_bits, named=named)
         label = label_of(topic_id, named.name)
         shard = partition_for(label, await self._shard_count(max_wait_s))
         store = m.StoreVersion(shard, self._request(caller, request_id, label), topic, partition, value, due.delay_ms)
@@ -202,10 +203,6 @@ class ScheduleService:
         await self._metadata_view.confirm_acls()
         return await run_to_their_ends(self._coordinators.call_target(query, max_wait_s) for query in queries)
 
-    @property
-    def _version(self) -> int:
-        return formats.DELAYED_RECORD.version_at(self._metadata_view.image.metadata_level)
-
     def _request(self, caller: Caller, request_id: str, subject: str) -> int:
         """Return the key of a receipt. An id that is used for another subject gets no answer that is not its own."""
         request_id = request_id or str(self.new_number())
@@ -215,10 +212,7 @@ class ScheduleService:
         check_not_internal(topic)
         if self._metadata_view.image.metadata_level < formats.LEVEL_9:
             await self._catch_up()
-        if (level := self._metadata_view.image.metadata_level) < formats.LEVEL_9:
-            raise InvalidRequestError(
-                f"{method} needs metadata level 9, but the cluster has {level}: see docs/operations/upgrades.md"
-            )
+        require_level(self._metadata_view.image.metadata_level, method)
         await self._metadata_view.confirm_acls()
         return await self._topic_id(topic)
 

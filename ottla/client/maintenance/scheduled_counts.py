@@ -8,6 +8,7 @@ from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.common.commands import command_line
 from ottla.common.wording import counted
+from ottla.retries import topic_names
 from ottla.v1.messaging_pb2 import ScheduledCount
 
 MAX_WAIT_S = 3.0
@@ -54,6 +55,13 @@ async def scheduled_counts(admin: Admin, topics: Sequence[str]) -> ScheduledCoun
             return ScheduledCounts({count.topic: count for count in await admin.count_scheduled(sorted(set(topics)))})
     except ClientError, TimeoutError:
         return ScheduledCounts(None)
+
+
+async def purged_topics(admin: Admin, group: str, topic: str | None) -> list[str]:
+    """Return the topics whose scheduled records a purge leaves. Raises ClientError."""
+    if topic:
+        return [topic]
+    return sorted({each.topic for each in await admin.group_offsets(group) if not topic_names.is_schedule(each.topic)})
 
 
 def list_command(topic: str) -> str:

@@ -1,17 +1,15 @@
 """Pauses, resumes and purges groups."""
 
-from itertools import filterfalse
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
 from ottla.client.admin import Admin
-from ottla.client.maintenance.scheduled_counts import scheduled_counts
+from ottla.client.maintenance.scheduled_counts import purged_topics, scheduled_counts
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.cluster.console.routes import route
 from ottla.cluster.security.caller import Caller
 from ottla.console_worker.administration.requests import ChangeResult, GroupName, NamedGroup, TopicName
-from ottla.retries import topic_names
 from ottla.v1 import groups_pb2
 
 
@@ -73,8 +71,7 @@ class GroupControlOperations:
         """Count the jobs that a purge would finish."""
         async with Admin(self._bootstrap) as admin:
             planned = await admin.plan_purge(request.group, request.topic)
-            read = {each.topic for each in await admin.group_offsets(request.group)}
-            topics = [request.topic] if request.topic else sorted(filterfalse(topic_names.is_schedule, read))
+            topics = await purged_topics(admin, request.group, request.topic)
             counts = await scheduled_counts(admin, topics)
         figures = planned.figures
         return PurgePlanView(

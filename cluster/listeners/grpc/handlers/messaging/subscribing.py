@@ -11,7 +11,7 @@ from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.commands import command_line
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
-from ottla.kraft.metadata.group_controls import require_level
+from ottla.kraft.metadata.required_level import require_level
 from ottla.v1 import messaging_pb2 as pb
 
 GROUP_MAX = 200
