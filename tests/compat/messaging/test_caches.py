@@ -26,13 +26,18 @@ Caches = dict[Path, Worker]
 """The processes by their output."""
 
 
+def readme_command(built: Programs, name: str) -> str:
+    (command,) = (block for block in blocks(built.folder / "README.md", "bash") if name in block)
+    return command
+
+
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> list[Programs]:
     """Both examples, with the cache in place of the consumer."""
     caches = []
     for language in ("python", "go"):
         built = build(language, tmp_path_factory.mktemp(language))
-        *command, _addresses, _topic = shlex.split(blocks(built.folder / "README.md", "bash")[0])
+        *command, _addresses, _topic = shlex.split(readme_command(built, "cache"))
         caches.append(built._replace(consume=[*built.consume[: -len(command)], *command]))
     return caches
 
@@ -161,7 +166,7 @@ def test_two_languages_book_no_seat_twice_through_a_kill(programs: list[Programs
     with ExitStack() as stack:
         processes, answers = [], []
         for program in programs:
-            _input, command = blocks(program.folder / "README.md", "bash")[1].split("|")
+            _input, command = readme_command(program, "seats").split("|")
             *words, _addresses, topic = shlex.split(command)
             words = [*program.consume[: -len(words)], *words, addresses, topic]
             process = subprocess.Popen(words, cwd=program.folder, stdin=PIPE, stdout=PIPE, encoding="utf-8")
