@@ -155,7 +155,8 @@ async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay
     uncommitted.append(batch)
     try:
         if receipt := shard.machine.receipts.get(batch_receipt_key(name)):
-            if len({receipt.fingerprint, request.value.fingerprint} - {b""}) > 1:
+            cancelled, sent = receipt.fingerprint, request.value.fingerprint
+            if cancelled and sent and cancelled != sent:
                 raise reused_id(target)
         elif known is not None:
             if (value := await shard.read_value_at(known.offset)) is not None:
