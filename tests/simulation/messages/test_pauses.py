@@ -24,10 +24,10 @@ from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.groups import SUBSCRIPTION
 from tests.simulation.messages.queues import GROUP, deliveries, jobs, next_records, now_s, operated_queue
 from tests.simulation.messages.test_leases import LONG_MS, change_coordinator, coordinator
-from tests.simulation.messages.test_queue_figures import _without_threads, watched  # noqa: F401 - a fixture
+from tests.simulation.messages.test_queue_figures import watched
 from tests.support.callers import ANYBODY
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.virtual_time, pytest.mark.usefixtures("without_threads")]
 
 HEARTBEAT_S = 3.5
 

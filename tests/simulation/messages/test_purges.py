@@ -26,10 +26,9 @@ from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.messages.queues import GROUP, Queue, jobs, next_records, operated_queue
 from tests.simulation.messages.test_deleted_jobs import recreate
 from tests.simulation.messages.test_leases import CHANGES, LONG_MS, change_coordinator, coordinator, until_idle
-from tests.simulation.messages.test_queue_figures import _without_threads  # noqa: F401 - a fixture
 from tests.support.callers import ANYBODY
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.virtual_time, pytest.mark.usefixtures("without_threads")]
 
 HOUR_MS = 3_600_000
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -18,12 +18,10 @@ from ottla.client.maintenance.group_reset import ResetTarget, commit_reset, plan
 from ottla.client.offset_reset import OffsetResetError, Scenario
 from ottla.cluster.console.history.sampler import NodeSampler
 from ottla.cluster.console.views import state_survey
-from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.listeners.grpc.handlers.groups.queues import GrpcQueues
 from ottla.cluster.metrics import dead_letter_counts, exporter_names, stored_retries
 from ottla.cluster.metrics.positions import STUCK_S
 from ottla.cluster.metrics.reports import Reporter
-from ottla.cluster.node.node_sampling import observe_broker
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin, dead_letter_headers
 from ottla.retries.core.open_numbers import FIRST_PIECE
 from ottla.retries.core.partition_work import CALLS_MAX
@@ -32,13 +30,14 @@ from ottla.retries.core.source_progress import SPANS_MAX
 from ottla.storage.errors import LogOfflineError
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC, connect_clients
+from tests.simulation.console_sources import console_sources
 from tests.simulation.messages.queues import GROUP, job_queue, next_records
 from tests.simulation.messages.test_deleted_jobs import recreate
 from tests.simulation.messages.test_leases import LONG_MS, change_coordinator, coordinator, until_idle
 from tests.support.callers import ANYBODY
 from tests.support.listeners import publish_handler
 
-pytestmark = pytest.mark.virtual_time
+pytestmark = [pytest.mark.virtual_time, pytest.mark.usefixtures("without_threads")]
 
 METRICS = ("ready", "in_progress", "retries", "oldest_job_age_seconds", "dead_letters")
 
@@ -90,24 +89,12 @@ class Views:
         return ready, in_progress, retries, dead_letters
 
 
-@pytest.fixture(autouse=True)
-def _without_threads(monkeypatch):
-    async def call(function, *arguments):
-        return function(*arguments)
-
-    monkeypatch.setattr(asyncio, "to_thread", call)
-
-
 @asynccontextmanager
 async def watched(*published):
-    async with job_queue(*published) as queue, asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
+    async with job_queue(*published) as queue:
         cluster = queue.cluster
-        observers = {broker: observe_broker(broker, [], None) for broker in cluster.brokers()}
-        for observer in observers.values():
-            stack.callback(tasks.create_task(observer.run_observer()).cancel)
-        broker = next(broker for broker in observers if not broker.coordinators.has(GROUP))
-        sources = StateSources(observers[broker], broker.survey, broker.authorizer)
-        async with Admin(connect_clients(cluster)) as admin:
+        broker = next(broker for broker in cluster.brokers() if not broker.coordinators.has(GROUP))
+        async with console_sources(cluster, broker) as sources, Admin(connect_clients(cluster)) as admin:
             yield queue, Views(queue, admin, sources)
 
 

@@ -3,9 +3,9 @@
 import asyncio
 import re
 from argparse import Namespace
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
-from typing import Any, cast
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
 from unittest.mock import patch
 
 import grpc.aio
@@ -25,11 +25,9 @@ from ottla.client.group_survey import survey
 from ottla.client.offset_reset import Scenario
 from ottla.cluster.console.views import state_survey
 from ottla.cluster.console.views.group_responses import GroupLagDetail
-from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.metrics import exporter_names, kafka_names, reports
-from ottla.cluster.node.node_sampling import observe_broker
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.shares import leader
 from ottla.cluster.shares.core.errors import UnknownSharePartitionError
@@ -39,21 +37,12 @@ from ottla.simulator.cluster import until
 from ottla.v1 import admin_pb2, groups_pb2, messaging_pb2, messaging_pb2_grpc
 from ottla.wire.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tests.simulation.brokers import TOPIC
+from tests.simulation.console_sources import console_sources
 from tests.simulation.shares.clients import ACCEPT, GROUP, RELEASE, RawShareConsumer, ShareCluster, share_cluster
 from tests.support.callers import ANYBODY
 from tests.support.refusals import raises_code
 
 pytestmark = pytest.mark.virtual_time
-
-
-@pytest.fixture
-def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Read the figures of the process directly, because the simulation has no threads."""
-
-    async def call(function: Callable[..., object], *arguments: object) -> object:
-        return function(*arguments)
-
-    monkeypatch.setattr(asyncio, "to_thread", call)
 
 
 @asynccontextmanager
@@ -324,12 +313,7 @@ async def test_describe_lists_the_latest_offsets_that_were_given_up() -> None:
 @pytest.mark.usefixtures("without_threads")
 async def test_the_console_joins_the_reports_of_all_coordinators(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_survey, "TREND_S", 5)
-    async with operated() as (cluster, _, consumer), asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
-        observers = [observe_broker(broker, [], cast("Any", None)) for broker in cluster.brokers()]
-        for observer in observers:
-            stack.callback(tasks.create_task(observer.run_observer()).cancel)
-        broker = cluster.brokers()[0]
-        sources = StateSources(observers[0], broker.survey, broker.authorizer)
+    async with operated() as (cluster, _, consumer), console_sources(cluster, cluster.brokers()[0]) as sources:
 
         async def shown() -> GroupLagDetail:
             await asyncio.sleep(2)
