@@ -23,6 +23,7 @@ def observe_broker(broker: Broker, listeners: Sequence[ConnectedClients], metric
         repairs=broker.repairs,
         follower=broker.follower,
         coordinators=broker.coordinators,
+        delay_leader=broker.messaging.delay_leader,
         reporter=broker.reporter,
         quotas=broker.quotas,
         object_storage=broker.object_storage,

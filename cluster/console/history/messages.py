@@ -102,6 +102,8 @@ class NodeState(Struct, frozen=True):
     """The number of partitions of `__consumer_offsets` whose groups it has loaded."""
     share_positions: SharePositions = {}
     hosted: HostedGroups = {}
+    held_records: dict[str, int] = {}
+    """By topic: the scheduled records that this node's coordinators hold back."""
 
 
 class ClientConnections(Struct):

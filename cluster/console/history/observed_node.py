@@ -10,6 +10,7 @@ from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.limits.quota_buckets import ClientQuotas
+from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.repair.repairs import Repairs
@@ -50,6 +51,7 @@ class ObservedNode(NamedTuple):
     repairs: Repairs
     follower: MetadataFollower
     coordinators: Coordinators
+    delay_leader: DelayLeader
     reporter: Reporter
     quotas: ClientQuotas
     object_storage: ObjectStorageService

@@ -79,6 +79,7 @@ class StateReporter:
             group_partitions=loaded,
             share_positions=share_positions,
             hosted=hosted,
+            held_records={topic: held for topic, _, held in await self._node.delay_leader.count_by_topic() if held},
         )
 
     def _replica(self, partition: Partition, before: list[float], followers: dict[int, FollowerLag]) -> ReplicaState:

@@ -1,6 +1,7 @@
 """Answers the routes of the console's first page, and the health that every page shows."""
 
 import heapq
+from collections import Counter
 from functools import partial
 
 from msgspec import Struct
@@ -19,6 +20,7 @@ from ottla.cluster.console.views.problems import (
     Problem,
     group_problems,
     health_of,
+    held_records_problem,
     metadata_problems,
     most_serious_first,
     node_problems,
@@ -120,7 +122,9 @@ class OverviewViews:
             ]
         groups = await self._groups(state, rights)
         with_groups = {topic async for group in in_slices(groups) for topic in group.topics if not is_internal(topic)}
+        held = Counter[str]()
         for node_id, report in state.nodes.items():
+            held.update(report.held_records)
             without_retention = {
                 name: sum(replica.size_bytes for replica in topic.replicas.values())
                 async for name, topic in in_slices(report.topics.items())
@@ -129,6 +133,9 @@ class OverviewViews:
             problems += node_problems(
                 node_id, report.status, state.at_ms, facts.replaceable, without_retention, with_groups
             )
+        async for topic, count in in_slices(sorted(held.items())):
+            if rights.sees_topic(topic):
+                problems.append(held_records_problem(topic, count))
         async for group in in_slices(groups, 20):
             problems += group_problems(group)
         return most_serious_first(problems)

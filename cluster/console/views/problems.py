@@ -247,6 +247,13 @@ def node_problems(
         yield Problem("critical" if days < 0 else "warning", f"A certificate of node {node_id} {when}.", advice, page)
 
 
+def held_records_problem(topic: str, count: int) -> Problem:
+    """Return the problem of a topic that refuses scheduled records which are due."""
+    text = f"{counted(count, 'scheduled record is', 'scheduled records are')} held back from {topic}."
+    advice = f"`{command_line('ottla scheduled list {}', topic)}` says why. Remove the cause, or cancel them."
+    return Problem("warning", text, advice, f"/topics/{topic}/scheduled")
+
+
 def group_problems(group: GroupSummary) -> Iterator[Problem]:
     """Yield the problems of a group. A group without members may have been stopped on purpose."""
     name, in_url = group.group, quote(group.group, safe="")

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime
 from itertools import batched, pairwise
 from zoneinfo import ZoneInfo
@@ -14,6 +14,8 @@ from ottla.client.admin import Admin
 from ottla.client.cluster_check import check_cluster
 from ottla.client.errors import BrokerError, ClientError
 from ottla.client.topic_copy import TopicCopy
+from ottla.cluster.console.routes import NoParameters
+from ottla.cluster.console.views.overview_views import OverviewViews
 from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError
 from ottla.cluster.listeners.grpc.handlers.messaging.scheduled import GrpcScheduled
 from ottla.cluster.messaging.delays import delay_leader
@@ -35,6 +37,7 @@ from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC, connect_clients, create_topic
+from tests.simulation.console_sources import console_sources
 from tests.simulation.messages.delays import committed, create_delays_topic, publish_once
 from tests.support.callers import ANYBODY
 from tests.support.listeners import publish_handler
@@ -305,6 +308,33 @@ async def test_a_refused_record_holds_back_only_its_key_until_its_topic_takes_it
         await s.admin.alter_topic_configs(TOPIC, unset=["max.message.bytes"])
         await s.until_values("a1", "c1", "a2", 5000 * "x", "b2", "b3")
         await s.until_nothing_waits()
+
+
+@pytest.mark.usefixtures("without_threads")
+async def test_the_overview_is_not_healthy_while_records_are_held_back() -> None:
+    settings = {"authorizer_class_name": "standard", "super_users": "User:ANONYMOUS"}
+    async with schedules(**settings) as s, AsyncExitStack() as stack:
+        coordinator = s.cluster.brokers()[0].image.partition(DELAYS_TOPIC, 0).leader
+        broker = next(broker for broker in s.cluster.brokers() if broker.node_id != coordinator)
+        views = OverviewViews(await stack.enter_async_context(console_sources(s.cluster, broker)))
+        right = allow(Operation.DESCRIBE, ResourceKind.CLUSTER, "kafka-cluster", "User:ada")
+        await broker.acls.create_acls(THIS_BROKER, [right], 5.0)
+
+        async def shown(caller=ANYBODY) -> tuple[str, list[tuple[str, str]]]:
+            await asyncio.sleep(10)
+            overview = await views.show_overview(caller, NoParameters())
+            return overview.health.level, [(problem.text, problem.page) for problem in overview.problems]
+
+        await s.publish(("a", 5000 * "x"), ("a", "behind"), delay_ms=15_000)
+        await s.publish(("b", "not due"), delay_ms=3_600_000)
+        assert await shown() == ("ok", [])
+        await s.admin.alter_topic_configs(TOPIC, set_={"max.message.bytes": "1000"})
+        problem = f"2 scheduled records are held back from {TOPIC}.", f"/topics/{TOPIC}/scheduled"
+        assert await shown() == ("warning", [problem])
+        assert await shown(ANYBODY._replace(principal="User:ada")) == ("ok", []), "she may not describe the topic"
+        await s.admin.alter_topic_configs(TOPIC, unset=["max.message.bytes"])
+        await s.until_values(5000 * "x", "behind")
+        assert await shown() == ("ok", [])
 
 
 async def test_a_refused_record_can_be_cancelled_also_after_a_failover() -> None:
