@@ -10,6 +10,7 @@ from functools import partial
 from sys import maxsize
 from typing import NamedTuple
 
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records import stream
 from ottla.storage.disk import shortage
@@ -154,7 +155,7 @@ class StrayLogs:
         async def batches() -> AsyncIterator[memoryview]:
             for batch in files.unsynced_batches(name):
                 yield batch
-                await asyncio.sleep(0)
+                await yield_to_loop()
 
         async with self._copy_lock:
             folder = await self._directory.create_stray(identity, files.unsynced[name], batches())
@@ -229,7 +230,7 @@ async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIter
     while batches := await read_without_blocking(read):
         yield batches
         offset = stream.end_offset(batches)
-        await asyncio.sleep(0)
+        await yield_to_loop()
 
 
 def _described(folder: str, identity: LogIdentity, log: PartitionLog) -> StrayLog:

@@ -5,14 +5,12 @@ without a pause where that blocks nothing (in a worker thread, during a start); 
 event loop after every step.
 """
 
-import asyncio
-from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import AsyncExitStack
 from typing import Protocol
-from weakref import WeakKeyDictionary
 
 from ottla.common.cpu_threads import cpu_thread_slot, run_in_held_slot
+from ottla.common.rounds import yield_to_loop
 from ottla.storage.errors import NotCachedError
 
 
@@ -33,49 +31,6 @@ RECORDS_PER_STEP = 1000
 """The number of records decoded in one step: about two milliseconds. A batch of a few hundred bytes may have
 a million.
 """
-
-
-class _LoopRounds:
-    """Allows one step of long work in each iteration of an event loop. Otherwise twenty pieces of such work, each in
-    small steps, would block the loop for twenty steps at a time.
-    """
-
-    def __init__(self) -> None:
-        self._is_taken = False  # Whether a call of `_wake_next` is scheduled. If not, nobody waits.
-        self._waiting: deque[asyncio.Future[None]] = deque()
-
-    async def next(self) -> None:
-        """Wait for an iteration of the loop in which no other long work runs."""
-        loop = asyncio.get_running_loop()
-        if not self._is_taken:
-            self._is_taken = True
-            loop.call_soon(self._wake_next)
-            await asyncio.sleep(0)
-            return
-        turn = loop.create_future()
-        self._waiting.append(turn)
-        await turn
-
-    def _wake_next(self) -> None:
-        while self._waiting:
-            turn = self._waiting.popleft()
-            if not turn.done():
-                turn.set_result(None)
-                asyncio.get_running_loop().call_soon(self._wake_next)
-                return
-        self._is_taken = False
-
-
-_rounds: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopRounds] = WeakKeyDictionary()
-
-
-async def yield_to_loop() -> None:
-    """Yield to the event loop. Call this after some milliseconds of work that is not finished."""
-    loop = asyncio.get_running_loop()
-    rounds = _rounds.get(loop)
-    if rounds is None:
-        rounds = _rounds[loop] = _LoopRounds()
-    await rounds.next()
 
 
 def run_steps[T](steps: Steps[T]) -> T:

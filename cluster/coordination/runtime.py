@@ -67,7 +67,6 @@ class CoordinatorRuntime[MachineT: CoordinatorStateMachine[Any]]:
         self._topic: TopicImage | None = None
         self._shards: dict[TopicIdPartition, CoordinatorShard[MachineT]] = {}
         self._tasks: asyncio.TaskGroup | None = None
-        self._load_lock = asyncio.Lock()
         self.on_committed: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
         """Runs when a shard has committed records of one key and applied them."""
         self.on_loaded: Callbacks[()] = Callbacks()
@@ -129,7 +128,7 @@ class CoordinatorRuntime[MachineT: CoordinatorStateMachine[Any]]:
 
     async def _load(self, shard: CoordinatorShard[MachineT]) -> None:
         try:
-            await shard.load(self._load_lock)
+            await shard.load()
             self.on_loaded.run()
         except OttlaError as error:
             # The shard stays unavailable, because a part of its state is missing.

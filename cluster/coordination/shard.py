@@ -36,6 +36,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import OttlaError
 from ottla.kraft.waiting import fail
 from ottla.records.record import Record
@@ -81,12 +82,8 @@ class CoordinatorShard[MachineT: CoordinatorStateMachine[Any]]:
     def _now(self) -> Timestamps:
         return Timestamps(self._clock.now_ms(), self._clock.wall_ms())
 
-    async def load(self, load_lock: asyncio.Lock) -> None:
-        """Read all stored records in steps.
-
-        Each step holds `load_lock`, which the shards of a broker share, so that other tasks on the event loop
-        wait for only one step at a time. Requests are answered only after everything read is committed.
-        """
+    async def load(self) -> None:
+        """Read all stored records in steps. Requests are answered only after everything read is committed."""
         began_ms = self._clock.now_ms()
         steps, records = self._read(self.partition.log.log_end_offset), 0
         step: int | NotCachedError | CoordinatorStep[Any] | None = 0
@@ -97,11 +94,10 @@ class CoordinatorShard[MachineT: CoordinatorStateMachine[Any]]:
                 await self._perform_when_writable(step)
             else:
                 records += step
-            async with load_lock:
-                if self.closed.is_set():
-                    return
-                step = next(steps, None)
-                await asyncio.sleep(0)
+            await yield_to_loop()
+            if self.closed.is_set():
+                return
+            step = next(steps, None)
         end = self.partition.log.log_end_offset
         await self.wait_until(lambda: self.partition.high_watermark >= end)
         await self._wait_for_lease()

@@ -1,15 +1,18 @@
 """Iteration over long collections that yields to the event loop."""
 
-import asyncio
 from collections.abc import AsyncIterator, Iterable
 
-SLICE = 100
-"""Items of one or two microseconds each. A scrape may hold the loop for 2 ms and should need a fraction of that."""
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.common.rounds import SMALL_SHARE
 
 
-async def in_slices[T](items: Iterable[T], size: int = SLICE) -> AsyncIterator[T]:
-    """Yield the items, and let the event loop run after every `size` of them. They must not change meanwhile."""
-    for number, item in enumerate(items, 1):
+async def in_slices[T](items: Iterable[T]) -> AsyncIterator[T]:
+    """Yield the items. Other tasks may run after any of them, so pass a copy of a collection that can change.
+
+    The budget is small, because a scrape or a page of the console runs many such loops, one after the other.
+    """
+    yield_budget = YieldBudget(SMALL_SHARE)
+    for item in items:
         yield item
-        if number % size == 0:
-            await asyncio.sleep(0)
+        if yield_budget.may_pause():
+            await yield_budget.pause()

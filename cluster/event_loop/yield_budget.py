@@ -1,4 +1,7 @@
-"""Processes requests with thousands of items in pieces, so that other requests run in between."""
+"""Processes thousands of items in pieces, so that other requests run in between.
+
+Long work of a node yields through `YieldBudget`: by time in production, and by the seed in a simulation.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
@@ -6,9 +9,10 @@ from typing import Any
 
 from ottla.common.clock import real_time
 from ottla.common.interleaving import INTERLEAVING
-from ottla.storage.work_steps import yield_to_loop
+from ottla.common.rounds import yield_to_loop
 
 HELD_S = 0.005
+"""How long work with a whole share holds the event loop."""
 FREED_PER_STEP = 1000
 """Number of items that are freed at once."""
 SORTED_PER_STEP = 10_000
@@ -24,15 +28,19 @@ class YieldBudget:
         """`share` is a fraction of the usual budget. Use less for work that no client waits for."""
         self._share = share
         self._interleaving = INTERLEAVING.get()
-        self._since_s = real_time.perf_counter()
+        self._until_s = real_time.perf_counter() + HELD_S * share
+
+    def may_pause(self) -> bool:
+        """Return whether `pause` may yield now. Asking first saves a tight loop a coroutine for each item."""
+        return self._interleaving is not None or real_time.perf_counter() > self._until_s
 
     async def pause(self) -> None:
         """Yield to the event loop if the budget is used up; otherwise this costs almost nothing."""
         if self._interleaving is not None:
             await self._interleaving.maybe_yield()
-        elif real_time.perf_counter() - self._since_s > HELD_S * self._share:
-            await yield_to_loop()
-            self._since_s = real_time.perf_counter()
+        elif real_time.perf_counter() > self._until_s:
+            await yield_to_loop(self._share)
+            self._until_s = real_time.perf_counter() + HELD_S * self._share
 
 
 async def collect_in_pieces[T](items: Iterable[T], yield_budget: YieldBudget | None = None) -> tuple[T, ...]:

@@ -27,7 +27,6 @@ log = get_logger("health")
 
 CHECK_S = 0.25
 PING_S = 1.0
-PARTITIONS_PER_STEP = 500
 WINDOW_MS = 2000
 """A duration is the shortest of the attempts that have ended in this time."""
 DISTANCE_WINDOW_MS = 8000
@@ -163,7 +162,7 @@ class HealthMonitor:
             await asyncio.sleep(SAMPLE_MS / 1000)
             self._was_reading.append(self._replicas.reads_last_batches())
             connecting = self._replicas.connecting_followers()
-            async for partition in in_slices(list(self._replicas.partitions.values()), PARTITIONS_PER_STEP):
+            async for partition in in_slices(list(self._replicas.partitions.values())):
                 if isinstance(state := partition.role, LeaderState):
                     end_offset = partition.log.log_end_offset
                     if state.high_watermark < end_offset or len(state.isr) < len(state.replicas):

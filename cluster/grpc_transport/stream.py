@@ -18,8 +18,8 @@ from ottla.cluster.grpc_transport.call_memory import CallMemory
 from ottla.cluster.grpc_transport.framing import PREFIX, WINDOW_BITS, Inbox, frame
 from ottla.cluster.grpc_transport.headers import Headers, Status, StatusError
 from ottla.cluster.grpc_transport.http2 import FIRST_WINDOW_BYTES, Http2
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import ErrorCode, OttlaError
-from ottla.storage.work_steps import yield_to_loop
 
 FAST_READER_S = 0.5
 """Longer than any round trip."""

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 
-from ottla.cluster.limits.round_limiter import RoundLimiter
+from ottla.common.rounds import RoundLimiter
 
 MAX_CONCURRENT_JOINS = 4
 """The number of slots. When the cluster is busy, each join takes longer, so fewer complete per second."""

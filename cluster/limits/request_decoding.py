@@ -3,11 +3,10 @@
 Decoding runs on the event loop: 32 MiB of empty records would block it for seconds and take gigabytes.
 """
 
-import asyncio
-
 from google.protobuf.message import DecodeError, Message
 
 from ottla.cluster.limits.item_limits import check_proto_in_steps
+from ottla.common.rounds import yield_to_loop
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 CHECKED_BYTES = 256 << 10
@@ -20,7 +19,7 @@ async def decode_request[T: Message](kind: type[T], data: bytes | None) -> T:
         raise InvalidRequestError("the call has ended without its request")
     if len(data) > CHECKED_BYTES:
         for _ in check_proto_in_steps(data, kind):
-            await asyncio.sleep(0)
+            await yield_to_loop()
     try:
         return kind.FromString(data)
     except DecodeError:

@@ -168,7 +168,7 @@ class ClusterCollector:
         all_groups = [
             (report.node_id, group, await _positions(image, group, reports))
             for report in reports
-            async for group in in_slices(report.groups, 10)
+            async for group in in_slices(report.groups)
             if only in (None, group.group_id)
         ]
         behind = {
@@ -190,7 +190,7 @@ class ClusterCollector:
             paused_s = 0.0 if pause is None else max(now_ms - pause.since_ms, 0) / 1000
             topics = group.subscribed or group.share_topics
             expected = expected_topics(group.members, topics, positions, is_paused=pause is not None)
-            lags = [self._lag(at, offsets, timestamps, expected) async for at in in_slices(positions, 40)]
+            lags = [self._lag(at, offsets, timestamps, expected) async for at in in_slices(positions)]
             uncommitted = await uncommitted_records(group, records)
             queue = group_figures([lag.queue for lag in lags], has_uncommitted=bool(uncommitted))
             dead = dead_letters_of(group.group_id, image, counted)
@@ -246,7 +246,7 @@ async def _records_by_topic(
 
 async def uncommitted_records(group: GroupReport, records: Mapping[str, Mapping[int, int]]) -> dict[str, int]:
     """Return a group's `CoordinatedGroup.uncommitted`, given the records of each topic's partitions."""
-    waiting = {topic: dict(records.get(topic, {})) async for topic in in_slices(group.subscribed, 10)}
+    waiting = {topic: dict(records.get(topic, {})) async for topic in in_slices(group.subscribed)}
     async for position in in_slices(group.positions):
         waiting.get(position.topic, {}).pop(position.partition, None)
     return {topic: sum(partitions.values()) for topic, partitions in waiting.items() if partitions}

@@ -80,7 +80,7 @@ class DeadLetterCount:
             fetched = await read_without_blocking(
                 partial(self._partition.read_to_high_watermark, piece.read_to, READ_BYTES)
             )
-            async for record in in_slices(decode_batches(bytes(fetched.batches), max_bytes=UNPACKED_BYTES_MAX), 10):
+            async for record in in_slices(decode_batches(bytes(fetched.batches), max_bytes=UNPACKED_BYTES_MAX)):
                 if record.offset >= piece.read_to:
                     piece.read(record.offset, read(*record))
         except OttlaError:
@@ -114,7 +114,7 @@ class DeadLetterCounts:
             for count in counts.values():
                 while reads_max and await count.read_more():
                     reads_max -= 1
-            return {topic: count.waiting async for topic, count in in_slices(counts.items(), 10)}
+            return {topic: count.waiting async for topic, count in in_slices(counts.items())}
 
 
 def dead_letters_of(group: str, image: MetadataImage, reported: Callable[[int, str], WaitingCount]) -> WaitingCount:

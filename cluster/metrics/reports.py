@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
-from ottla.cluster.event_loop.slices import SLICE, in_slices
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.views import described
@@ -227,7 +227,7 @@ class Reporter:
         partitions = [_led(each, ends(each.topic)) async for each in in_slices(list(self._replicas.led()))]
         groups, left_out, share_positions, hosted = await self.collect_groups(before_s, only)
         reports = []
-        async for group in in_slices(groups, 10):
+        async for group in in_slices(groups):
             positions = [
                 CommittedPosition(at.topic, at.partition, at.offset) async for at in in_slices(group.positions)
             ]
@@ -256,7 +256,7 @@ class Reporter:
         jobs: list[Job] = []
         for coordinator, _ in coordinated_groups(self._coordinators.shards(), group):
             topics = coordinator.groups.kind_of(group).subscribed_topics(group)
-            async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items()), 10):
+            async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items())):
                 calls = calls_in(at.metadata) if topic in topics else ()
                 jobs = oldest_jobs(
                     [*jobs, *(Job(topic, partition, offset, nth, at_ms) for at_ms, offset, nth in calls)]
@@ -273,7 +273,7 @@ class Reporter:
             return self.history.progress_at(topic, group, before_s) if self.history else ()
 
         groups, entries, left_out = [], 0, 0
-        async for coordinator, group in in_slices(coordinated_groups(self._coordinators.shards(), only), 10):
+        async for coordinator, group in in_slices(coordinated_groups(self._coordinators.shards(), only)):
             if entries > POSITIONS_MAX:
                 left_out += 1
                 continue
@@ -298,7 +298,7 @@ class Reporter:
         """Yield the group and the position of each snapshot that this node stores for an existing topic."""
         for shard in self._share_coordinators.shards():
             snapshots = list(shard.machine.snapshots.items()) if shard.is_loaded else []
-            async for (group, topic_id, number), snapshot in in_slices(snapshots, 10):
+            async for (group, topic_id, number), snapshot in in_slices(snapshots):
                 if only in (None, group) and (topic := self._metadata.image.topics_by_id.get(topic_id)) is not None:
                     position = topic.name, number, snapshot.start_offset, snapshot.written_wall_ms
                     given_up = () if only is None else snapshot.given_up
@@ -317,7 +317,7 @@ class Reporter:
             # After a replay, only its retry logs show that a group is a queue.
             sources = {topic for (topic, _), _ in commits}
             is_queue = any(topic_names.retry_log(group, topic) in image.topics_by_name for topic in sources)
-        async for (topic, partition), at in in_slices(commits, 10 if is_queue else SLICE):
+        async for (topic, partition), at in in_slices(commits):
             if topic not in before:
                 before[topic] = earlier_offsets(topic, group)
             earlier = offset_in(before[topic], partition)

@@ -81,7 +81,7 @@ class StoredRetries:
             async for log in in_slices(logs):
                 while self._bytes_left > 0 and log.needs_read(now_ms):
                     await self._read_more(self._replay[0] if self._replay else log, now_ms)
-            return [self._work(log, now_ms) async for log in in_slices(logs, 20)]
+            return [self._work(log, now_ms) async for log in in_slices(logs)]
 
     def _work(self, log: _RetryLog, now_ms: int) -> HostedWork:
         work = PartitionWork(0)
@@ -108,7 +108,7 @@ class StoredRetries:
         _, state = self._replay = self._replay or (log, RetryLogState())
         if log.next_offset < log.end:
             records, log.next_offset = await self._read(log, log.next_offset, READ_BYTES)
-            async for record in in_slices(records, 10):
+            async for record in in_slices(records):
                 if (mark := retry_log_records.read(record.headers)) is not None:
                     state.read(record.offset, record.key, mark, record.value)
         if log.next_offset >= log.end:
@@ -124,7 +124,7 @@ class StoredRetries:
         fetched = await read_without_blocking(partial(log.partition.read_to_high_watermark, offset, max_bytes))
         self._bytes_left -= max(len(fetched.batches) - MIN_READ_BYTES, 0)
         records = decode_batches(bytes(fetched.batches), max_bytes=UNPACKED_BYTES_MAX)
-        return [record async for record in in_slices(records, 10) if record.offset >= offset], fetched.next_offset
+        return [record async for record in in_slices(records) if record.offset >= offset], fetched.next_offset
 
 
 def _rests_from_ms(last: Record, now_ms: int) -> int:

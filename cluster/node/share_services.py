@@ -15,10 +15,10 @@ from ottla.cluster.shares.leaders import SharePartitionLeaders
 from ottla.cluster.shares.messages import ASK_SHARE_INTENT
 from ottla.cluster.shares.troubles import ShareTroubles
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import RoundLimiter
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
 
-LOADS_PER_STEP = 20
 REACHED_LIMITS_MAX = 10
 
 
@@ -42,7 +42,7 @@ class ShareServices:
             clock=broker.clock,
             counters=counters.shares,
             limited_log=limited_log,
-            load_starts=asyncio.Semaphore(LOADS_PER_STEP),
+            load_starts=RoundLimiter(rests=False),
         )
         self.leaders: SharePartitionLeaders = SharePartitionLeaders(broker.partitions, dependencies, rpc)
         self.troubles = ShareTroubles(self.coordinators.runtime, self.leaders, broker.clock)

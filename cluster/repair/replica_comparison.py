@@ -12,7 +12,6 @@ Replicas compact independently, so a batch that compaction has changed or remove
 starts a comparison: no read waits for another replica, and a crash alone casts no doubt on a log.
 """
 
-import asyncio
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -23,6 +22,7 @@ from ottla.cluster.repair.replica_copies import Content, ReplicaCopies, Source, 
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import BatchHeader
@@ -81,7 +81,7 @@ class ReplicaComparison:
                 partition.wake_readers()
             if obstacle:
                 return obstacle
-            await asyncio.sleep(0)
+            await yield_to_loop()
         return ""
 
     async def _resolve_part(self, partition: Partition, headers: Sequence[BatchHeader]) -> tuple[int, str]:

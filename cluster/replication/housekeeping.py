@@ -129,10 +129,9 @@ class Housekeeping:
 
     async def apply_retention(self) -> None:
         """Apply retention to every healthy replica once."""
-        for partition in list(self._replicas.partitions.values()):
+        async for partition in in_slices(list(self._replicas.partitions.values())):
             with self._reporting_errors(partition):
                 await self._clean_log(partition)
-            await asyncio.sleep(0)
         self._bound_requests()
 
     def _bound_requests(self) -> None:
@@ -164,12 +163,11 @@ class Housekeeping:
             measurements.cancel()
 
     async def _compact_all(self, waiting: Iterator[Partition], limits: CompactionLimits) -> None:
-        for partition in waiting:
+        async for partition in in_slices(waiting):
             now_ms, may_delete = self.read_clock()
             if may_delete and self._is_online(partition):
                 with self._reporting_errors(partition):
                     await self._compact(partition, now_ms, limits)
-            await asyncio.sleep(0)
 
     async def run_checkpoints(self, recovery_cost_max: int, is_clock_compared: Callable[[], bool]) -> None:
         """Take checkpoints of the busiest logs whenever a start would have too much to read, until cancelled."""

@@ -1,12 +1,12 @@
 """Finds the record that a group reads next, for its lag. Many clients never commit an offset after a marker."""
 
-import asyncio
 from functools import partial
 
 from msgspec import Struct
 
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.remote_part import is_remote
+from ottla.common.rounds import SMALL_SHARE, yield_to_loop
 from ottla.records.batch import iter_headers
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
@@ -29,7 +29,7 @@ class NextRecord(Struct, frozen=True, array_like=True):
 async def find_next_record(partition: Partition, offset: int, reads_max: int = len(READ_BYTES)) -> NextRecord:
     """Search from an offset on. After 8 MiB or `reads_max`, the rest counts as unread. Raises the errors of a read."""
     for max_bytes in READ_BYTES[:reads_max]:
-        await asyncio.sleep(0)
+        await yield_to_loop(SMALL_SHARE)
         offset = max(offset, partition.start_offset)
         if offset < partition.log.local_start_offset:
             # Metrics must cause no downloads. The group is at least as far behind as the first local record.

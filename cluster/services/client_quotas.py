@@ -1,10 +1,10 @@
 """Client quotas (KIP-546): reads them from this node's metadata image and sends changes to the controller."""
 
-import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import clear_in_pieces
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
@@ -15,8 +15,6 @@ from ottla.kraft.metadata.replies import ClientQuotasAltered
 from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
 
 KINDS = (USER, CLIENT_ID, IP)
-ALTERATIONS_PER_STEP = 500
-"""Number of changes that are checked in one iteration of the event loop."""
 
 
 class NameMatch(IntEnum):
@@ -62,9 +60,7 @@ class ClientQuotaService:
         """
         outcomes: list[Refusal | None] = [None] * len(alterations)
         valid: list[tuple[int, QuotaAlteration]] = []
-        for number, alteration in enumerate(alterations):
-            if number % ALTERATIONS_PER_STEP == ALTERATIONS_PER_STEP - 1:
-                await asyncio.sleep(0)
+        async for number, alteration in in_slices(enumerate(alterations)):
             try:
                 in_order = QuotaAlteration(entity=_entity(alteration.entity), ops=alteration.ops)
                 valid.append((number, in_order))

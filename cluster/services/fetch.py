@@ -32,6 +32,7 @@ from uuid import UUID
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import TopicRecreatedError, UnknownLeaderEpochError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.limits.send_budget import SMALL_BYTES, Reservation
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -42,6 +43,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.changed_partitions import ChangedPartitions
 from ottla.cluster.services.remote_tier import DownloadPendingError, RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.common.rounds import SMALL_SHARE, yield_to_loop
 from ottla.errors import OttlaError
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.batch import iter_headers
@@ -51,8 +53,6 @@ from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import NotCachedError, OffsetOutOfRangeError
 
 EMPTY = memoryview(b"")
-PARTITIONS_PER_STEP = 20
-"""Number of partitions that are read before the event loop gets control."""
 DISK_BYTES_MAX, DISK_READS_MAX = 4 << 20, 8
 """One fetch reads at most this much that is not cached. This bounds its duration, and its memory while it waits."""
 DOWNLOAD_WAIT_S = 0.5
@@ -315,9 +315,9 @@ class FetchService:
         watching: list[tuple[Partition, Callable[[], None]]],
     ) -> None:
         """Register callbacks for the commits of the partitions."""
+        yield_budget = YieldBudget(SMALL_SHARE)
         for index, request in enumerate(requests):
-            if index % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
-                await asyncio.sleep(0)
+            await yield_budget.pause()
             wake: Callable[[], None] = partial(changed.note, index)
             try:
                 partition = progress.partition(request)
@@ -407,7 +407,9 @@ class _PartialFetch:
 
     async def read_all(self, indexes: Iterable[int]) -> None:
         """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
-        for number, index in enumerate(indexes, 1):
+        yield_budget = YieldBudget(SMALL_SHARE)
+        for index in indexes:
+            await yield_budget.pause()
             while True:
                 if not self._read_from_cache(index):
                     await self._read_from_disk(index)
@@ -418,8 +420,6 @@ class _PartialFetch:
                 if not (self._reader.skips_empty_batches and self._sizes[index]) or self._remove_empty_batches(index):
                     break
                 await self._advance_to_records(index)
-            if number % PARTITIONS_PER_STEP == 0:
-                await asyncio.sleep(0)
 
     def _must_confirm_leaders(self, index: int) -> bool:
         request, result = self._requests[index], self.results[index]
@@ -445,7 +445,7 @@ class _PartialFetch:
         """Move a request to the next batch with records, to the last batch, or to where a read fails."""
         request = self._requests[index]._replace(offset=self.results[index].next_offset, max_bytes=SKIP_BYTES)
         while True:
-            await asyncio.sleep(0)
+            await yield_to_loop(SMALL_SHARE)
             read = partial(self._service.read, self._caller, request, SKIP_BYTES, reader=self._reader)
             result = await read_without_blocking(read)
             headers = (header for _, header in iter_headers(result.batches))

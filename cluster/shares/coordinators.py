@@ -20,6 +20,7 @@ from ottla.cluster.shares.core.coordinator import (
 )
 from ottla.cluster.shares.messages import SHARE_STATE
 from ottla.common.clock import Clock
+from ottla.common.rounds import yield_to_loop
 from ottla.kraft.metadata.topic_names import SHARE_STATE_TOPIC
 
 CLEANUP_S = 60.0
@@ -84,5 +85,5 @@ class ShareCoordinators:
             has_more = True
             while has_more:
                 has_more = await shard.call(request)
-                await asyncio.sleep(0)
-        await asyncio.sleep(0)
+                await yield_to_loop()
+        await yield_to_loop()

@@ -27,6 +27,7 @@ from ottla.cluster.shares.messages import Action, AskIntent, Intent, SharePartit
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.common.concurrency import wait_for_event
+from ottla.common.rounds import SMALL_SHARE, RoundLimiter
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS
 from ottla.kraft.metadata.share_config import ShareSettings
@@ -57,7 +58,7 @@ class LeaderDependencies(NamedTuple):
     clock: Clock
     counters: ShareCounters
     limited_log: RateLimitedLogger
-    load_starts: asyncio.Semaphore
+    load_starts: RoundLimiter
     """Limits the loads that begin in one iteration of the event loop: one request may need thousands."""
 
 
@@ -146,8 +147,7 @@ class SharePartitionLeader:
         """Load the state and serve, until it is idle or another leader has changed it. Cancel it after `close`."""
         self.partition.on_commit.add(self.on_change.run)
         try:
-            async with self._node.load_starts:
-                await asyncio.sleep(0)
+            await self._node.load_starts.next_round(SMALL_SHARE)
             await retry_with_backoff(
                 lambda _: self._load(has_change=has_change),
                 WRITE_TIMEOUT_S,

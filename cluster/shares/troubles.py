@@ -39,7 +39,7 @@ class ShareTroubles:
 
     async def warnings(self) -> list[str]:
         """Return sentences about some groups. Other nodes may return the same ones."""
-        full = {leader.key.group_id async for leader in in_slices(self._leaders.all_leaders(), 10) if leader.is_full}
+        full = {leader.key.group_id async for leader in in_slices(self._leaders.all_leaders()) if leader.is_full}
         return [
             *_about(
                 await self.given_up_ages_ms(),

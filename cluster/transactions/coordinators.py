@@ -24,6 +24,7 @@ from ottla.cluster.transactions.core.errors import CoordinatorFullError, Produce
 from ottla.cluster.transactions.core.requests import ExpireIds
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
@@ -96,7 +97,7 @@ class TransactionCoordinators:
         with suppress(CoordinatorError):
             while expired == IDS_PER_STEP and self._clock.may_delete:
                 expired = await shard.call_within(request, COMMIT_TIMEOUT_S)
-                await asyncio.sleep(0)
+                await yield_to_loop()
 
     async def call[AnswerT](
         self, request: CoordinatorRequest[TransactionCoordinator, AnswerT], *, waits: bool = True

@@ -3,12 +3,12 @@
 Formats: Prometheus text 0.0.4 and OpenMetrics 1.0.0.
 """
 
-import asyncio
 from collections.abc import Iterable, Iterator
 from enum import Enum
 from typing import NamedTuple, Protocol
 
 from ottla.common.histogram import Durations
+from ottla.common.rounds import SMALL_SHARE, yield_to_loop
 
 SERIES_MAX = 20_000
 MAX_SERIES_PER_STEP = 100
@@ -129,7 +129,7 @@ async def render(families: Iterable[Family], *, openmetrics: bool, shared: str =
             if (shown + dropped) % MAX_SERIES_PER_STEP == 0:
                 slices.append(_joined(lines))
                 lines = []
-                await asyncio.sleep(0)
+                await yield_to_loop(SMALL_SHARE)
     if shown:
         lines += _lines(_dropped(dropped, shared), openmetrics)
     if openmetrics:
@@ -145,7 +145,7 @@ async def merge_pages(pages: Iterable[bytes], *, openmetrics: bool) -> list[byte
         for family in (b"\n" + page.removesuffix(b"# EOF\n").rstrip()).split(b"\n# HELP ")[1:]:
             meaning, type_line, series = family.split(b"\n", 2)
             families.setdefault(type_line, [b"# HELP " + meaning, type_line]).append(series)
-        await asyncio.sleep(0)
+        await yield_to_loop(SMALL_SHARE)
     return [b"\n".join([*lines, b""]) for lines in families.values()] + [b"# EOF\n"] * openmetrics
 
 

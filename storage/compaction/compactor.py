@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from ottla.common.rounds import SMALL_SHARE, yield_to_loop
 from ottla.errors import OttlaError
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
@@ -184,7 +185,7 @@ class _Run:
         for segment in self._log.segments[: self._log.segment_index(self._remaining[-1].base_offset) + 1]:
             self._begun_before[segment.base_offset] = begun
             if segment.has_transactions:
-                await asyncio.sleep(0)
+                await yield_to_loop(SMALL_SHARE)
                 if segment not in self._log.segments or not self._is_valid():
                     raise _Interrupted
                 index = segment.transactions(reads=BLOCKING)

@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.interleaving import INTERLEAVING, Interleaving
@@ -30,6 +31,15 @@ def test_the_seed_decides_which_pauses_yield() -> None:
     assert yielding_pauses(1, 0) == []
     assert yielding_pauses(1, 1) == list(range(20))
     assert yielding_pauses(1, 0.5) == yielding_pauses(1, 0.5) != yielding_pauses(2, 0.5)
+
+
+@pytest.mark.virtual_time
+async def test_other_tasks_can_run_between_the_items_of_a_short_list() -> None:
+    INTERLEAVING.set(Interleaving(random.Random(1), 1))
+    numbers = list[int]()
+    async for number in in_slices(range(3)):
+        assert numbers == list(range(number))
+        asyncio.get_running_loop().call_soon(numbers.append, number)
 
 
 @pytest.mark.virtual_time

@@ -10,6 +10,7 @@ from ottla.cluster.console.events.quorum_states import QuorumStates
 from ottla.cluster.console.events.quorum_view import QuorumView, describe_quorum
 from ottla.cluster.console.events.record_texts import RecordTexts
 from ottla.cluster.console.routes import NoParameters, route
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import CLUSTER
 from ottla.cluster.security.caller import Caller
@@ -83,11 +84,8 @@ class QuorumRoutes:
         self._authorizer.authorize(caller, "DescribeQuorum", CLUSTER, CLUSTER_NAME)
         node, texts = self._driver.node, RecordTexts(self._metadata.image, self._authorizer, caller)
         offsets = range(node.applied_index, node.first_index - 1, -1)[: request.limit]
-        views = []
-        for entry in [node.entry_at(offset) for offset in offsets]:
-            views.append(_entry_view(entry, texts))
-            await asyncio.sleep(0)
-        return MetadataLogView(views)
+        entries = [node.entry_at(offset) for offset in offsets]
+        return MetadataLogView([_entry_view(entry, texts) async for entry in in_slices(entries)])
 
 
 def _entry_view(entry: Entry, texts: RecordTexts) -> MetadataEntryView:

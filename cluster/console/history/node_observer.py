@@ -72,12 +72,11 @@ class NodeObserver:
 
     async def _samples(self, query: GetSamples) -> list[list[list[float]]]:
         samples, values = [], 0
-        for key in query.keys:
-            samples.append([self._sampler.sample_at(key, at_s) async for at_s in in_slices(query.grid.times_s, 50)])
+        async for key in in_slices(query.keys):
+            samples.append([self._sampler.sample_at(key, at_s) async for at_s in in_slices(query.grid.times_s)])
             values += sum(map(len, samples[-1]))
             if values > REPLY_VALUES_MAX:
                 raise InvalidRequestError(f"the samples have more than {REPLY_VALUES_MAX} values: ask for fewer")
-            await asyncio.sleep(0)
         return samples
 
     async def _support_files(self) -> NodeSupportFiles:

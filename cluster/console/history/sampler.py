@@ -177,11 +177,11 @@ class NodeSampler:
             self.store.add_sample(SeriesKey("topic", topic), sample.as_row())
 
     async def _sample_groups(self) -> None:
-        async for coordinator, group in in_slices(coordinated_groups(self._node.coordinators.shards()), 20):
+        async for coordinator, group in in_slices(coordinated_groups(self._node.coordinators.shards())):
             if len(group) > GROUP_NAME_MAX:
                 continue
             rows: dict[str, list[float]] = {}
-            async for (topic, partition), committed in in_slices(list(coordinator.offsets.of(group).items()), 20):
+            async for (topic, partition), committed in in_slices(list(coordinator.offsets.of(group).items())):
                 if topic not in rows:
                     rows[topic] = self._unknown_offsets(topic)
                 row = rows[topic]

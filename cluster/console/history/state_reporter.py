@@ -57,11 +57,11 @@ class StateReporter:
         groups, left_out, share_positions, hosted = await self._node.reporter.collect_groups(before_s)
         followers: dict[int, FollowerLag] = {}
         topics, logs_bytes = {}, 0
-        async for topic, partitions in in_slices(by_topic.items(), 20):
+        async for topic, partitions in in_slices(by_topic.items()):
             before = self._sampler.high_watermarks_at(topic, before_s)
             replicas = {
                 partition.identity.partition: self._replica(partition, before, followers)
-                async for partition in in_slices(partitions, 40)
+                async for partition in in_slices(partitions)
             }
             grows = bool(partitions) and grows_without_limit(topic, partitions[0].log.config)
             dead = dead_letters.get(topic, WaitingCount())

@@ -51,7 +51,7 @@ class RightsRoutes:
         lists no request that changes something.
         """
         rows, by_topic = [row for row in REQUIRED if not (self._is_read_only and _changes_something(row))], {}
-        async for topic in in_slices(request.topic or [""], 2):
+        async for topic in in_slices(request.topic or [""]):
             names = {kind: name for kind, name in ((TOPIC, topic), (GROUP, request.group)) if name}
             by_topic[topic] = [row for row in rows if self._allows(caller, row, names)]
         return RightsView([row for row in rows if all(row in allowed for allowed in by_topic.values())], by_topic)

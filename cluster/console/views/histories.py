@@ -102,7 +102,7 @@ class ClusterHistories:
         points = [final[at_s] for at_s in takewhile(final.__contains__, times_s)]
         rest = SampleGrid(grid.last_s, grid.step_s, grid.points - len(points))
         samples, missing = await self._samples([NODE], rest)
-        points += [node_point(samples[NODE], index, index - 1) async for index in in_slices(range(1, rest.points), 5)]
+        points += [node_point(samples[NODE], index, index - 1) async for index in in_slices(range(1, rest.points))]
         if not missing:
             # Tabs with different ranges may share a step.
             recent = {
@@ -114,7 +114,7 @@ class ClusterHistories:
     async def _topic_history(self, topic: str, grid: SampleGrid) -> TopicHistory:
         key = SeriesKey("topic", topic)
         samples, missing = await self._samples([key], grid)
-        points = [topic_point(samples[key], index, grid.step_s) async for index in in_slices(range(1, grid.points), 20)]
+        points = [topic_point(samples[key], index, grid.step_s) async for index in in_slices(range(1, grid.points))]
         records_in, records_out, bytes_in, bytes_out, size = map(list, zip(*points, strict=True))
         return TopicHistory(grid_times_ms(grid), records_in, records_out, bytes_in, bytes_out, size, missing)
 
@@ -123,8 +123,8 @@ class ClusterHistories:
         samples, missing = await self._samples([*keys, *topics.values()], grid)
         joins = [LagJoin(samples[topics[key.name]], samples[key]) for key in keys]
         totals: list[LagPoint | None] = []
-        async for index in in_slices(range(grid.points), 1):
-            points = [point async for join in in_slices(joins, 10) if (point := join.next_point(index))]
+        async for index in in_slices(range(grid.points)):
+            points = [point async for join in in_slices(joins) if (point := join.next_point(index))]
             totals.append(LagPoint(*map(sum, zip(*points, strict=True))) if points else None)
         pairs = list(pairwise(totals))
         return GroupHistory(

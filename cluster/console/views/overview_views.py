@@ -136,7 +136,7 @@ class OverviewViews:
         async for topic, count in in_slices(sorted(held.items())):
             if rights.sees_topic(topic):
                 problems.append(held_records_problem(topic, count))
-        async for group in in_slices(groups, 20):
+        async for group in in_slices(groups):
             problems += group_problems(group)
         return most_serious_first(problems)
 

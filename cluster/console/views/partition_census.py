@@ -42,7 +42,7 @@ class PartitionCensus:
         offline, under_min, under, shared, full = (Counter[str]() for _ in PartitionFaults._fields)
         faults, hosts = PartitionFaults(offline, under_min, under, shared, full), image.hosts()
         totals = PartitionTotals(faults, Counter(), Counter(), Counter(), Counter(), Counter())
-        async for topic, _, partition in in_slices(image.partitions(), 50):
+        async for topic, _, partition in in_slices(image.partitions()):
             totals.led[partition.leader] += 1
             totals.sizes[len(partition.target_replicas)] += 1
             totals.preferred[partition.preferred_leader] += 1

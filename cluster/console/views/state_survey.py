@@ -119,11 +119,11 @@ class StateSurvey:
         # A node that was paused may still report groups that have moved, so the newest answer comes last.
         answers = sorted(self._answers.items(), key=lambda item: item[1].at_s)
         groups = {group.group: (node_id, group) for node_id, answer in answers for group in answer.state.groups}
-        async for node_id, group in in_slices([entry for entry in groups.values() if entry[1].is_share], 10):
+        async for node_id, group in in_slices([entry for entry in groups.values() if entry[1].is_share]):
             stored = await join_share_positions(group.group, (answer.state.share_positions for _, answer in answers))
             groups[group.group] = node_id, replace(group, positions=list(stored.values()))
         hosted = [answer.state.hosted for _, answer in answers]
-        async for name, (node_id, group) in in_slices(list(groups.items()) if any(hosted) else [], 5):
+        async for name, (node_id, group) in in_slices(list(groups.items()) if any(hosted) else []):
             groups[name] = node_id, replace(group, positions=with_hosted_work(name, group.positions, hosted))
         behind: dict[CommittedPosition, int] = {}
         async for position in in_slices(position for _, group in groups.values() for position in group.positions):

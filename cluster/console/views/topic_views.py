@@ -78,7 +78,7 @@ class TopicViews:
             min_insync_replicas_in_force=effective_min_isr(min_insync_replicas, summary.replication_factor),
             is_compacted=self._sources.node.follower.is_compacted(topic.name),
             partitions=[
-                _partition(state, topic.name, *item) async for item in in_slices(sorted(topic.partitions.items()), 20)
+                _partition(state, topic.name, *item) async for item in in_slices(sorted(topic.partitions.items()))
             ],
             groups=readers,
             brokers=sorted(state.image.brokers),
@@ -108,7 +108,7 @@ class TopicViews:
         readers = await _readers((await self._sources.groups.groups_of(state, rights)).values())
         topics = [
             await topic_summary(state, state.image.topics_by_name[name], readers.get(name, ()))
-            async for name in in_slices(sorted(state.image.topics_by_name), 15)
+            async for name in in_slices(sorted(state.image.topics_by_name))
             if rights.sees_topic(name)
         ]
         return TopicList(topics, state.missing_nodes)
@@ -117,7 +117,7 @@ class TopicViews:
 async def _readers(groups: Iterable[GroupLagDetail]) -> dict[str, list[TopicReader]]:
     """Return the groups of each topic."""
     readers: dict[str, list[TopicReader]] = {}
-    async for group in in_slices(groups, 10):
+    async for group in in_slices(groups):
         lags: dict[str, list[int | None]] = {topic: [None] * bool(count) for topic, count in group.uncommitted.items()}
         ages_s: dict[str, float] = {}
         async for partition in in_slices(group.partitions):

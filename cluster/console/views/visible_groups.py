@@ -28,7 +28,7 @@ class VisibleGroups:
 
 async def _groups(state: SurveyedCluster, rights: CallerRights) -> dict[str, GroupLagDetail]:
     groups, missing = {}, state.missing_nodes
-    async for name, (_, group) in in_slices(state.groups.items(), 5):
+    async for name, (_, group) in in_slices(state.groups.items()):
         if not rights.sees_group(name):
             continue
         topics = set(filter(rights.sees_topic, {position.topic for position in group.positions}))
@@ -36,14 +36,14 @@ async def _groups(state: SurveyedCluster, rights: CallerRights) -> dict[str, Gro
         expected = expected_topics(group.members, group.subscribed, group.positions, is_paused=is_paused)
         lags = [
             position_lag(state, position, expected)
-            async for position in in_slices(group.positions, 40)
+            async for position in in_slices(group.positions)
             if position.topic in topics
         ]
         lags.sort(key=lambda position: (position.lag.topic, position.lag.partition))
         committed = {(position.topic, position.partition) for position in group.positions}
         uncommitted = {
             topic: await _count_uncommitted(state, topic, committed)
-            async for topic in in_slices(group.subscribed, 10)
+            async for topic in in_slices(group.subscribed)
             if rights.sees_topic(topic)
         }
         summary = group_summary(state, name, lags, _dead_letters(state, rights, name), uncommitted)

@@ -15,7 +15,6 @@ from typing import Any, ClassVar, Final, Literal, Protocol, cast
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.limits.receive_budget import ReceiveBudget
 from ottla.cluster.limits.request_progress import PROGRESS_DEADLINE_S
-from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace, is_librdkafka
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, IdlePollWait
@@ -29,6 +28,7 @@ from ottla.cluster.security.tls.tls_transport import certified_principal, client
 from ottla.cluster.services.failed_batches import new_connection_id
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import RoundLimiter
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.errors import WireError

@@ -9,7 +9,6 @@ from ottla.cluster.clocks.loop_clock import LoopClock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.limits.receive_budget import ReceiveBudget
 from ottla.cluster.limits.request_progress import PROGRESS_CHECK_S
-from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.kafka.certified_connection import CertifiedConnection
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
@@ -24,6 +23,7 @@ from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.memory_shares import MemoryShares
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import RoundLimiter
 from ottla.wire.frames import SCRATCH_BYTES
 
 log = get_logger("kafka")

@@ -45,7 +45,6 @@ from ottla.cluster.messaging.conditional.key_scan import (
     keys_of,
     takes_long,
 )
-from ottla.cluster.messaging.conditional.scan_turns import ScanTurns
 from ottla.cluster.messaging.log_access.log_continuity import Continuation
 from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
@@ -61,6 +60,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
 from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.common.rounds import RoundLimiter
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.errors import Refusal
@@ -142,7 +142,8 @@ class ConditionalLeader:
         self._authorizer = authorizer
         self._quotas = quotas
         self._metadata_view = metadata_view
-        self._turns = ScanTurns()
+        self._scans = RoundLimiter(rests=False)
+        """The scan with the least work left goes first. With even turns, long ones would all time out together."""
 
     async def handle_rpc(self, sent: ConditionalBatches) -> CommittedBatches:
         """Decide the requests in turn, and then wait for the replicas once, so that they share a sync."""
@@ -214,7 +215,7 @@ class ConditionalLeader:
             await self._scan_next_batches(caller, partition, scan)
             if scan.match is None and scan.next_offset < partition.log.log_end_offset:
                 if steps % STEPS_PER_TURN == 0:
-                    await self._turns.wait(scan.bytes_until(partition.log.log_end_offset))
+                    await self._scans.next_round(rank=scan.bytes_until(partition.log.log_end_offset))
                     yield_budget = YieldBudget()
                 await yield_budget.pause()
             steps += 1

@@ -37,8 +37,8 @@ class HostedQueues:
         """Return the work of one group, or with None of all."""
         groups: HostedGroups = {}
         entries = 0
-        async for consumer in in_slices(self._registry.consumers_of(group), 20):
-            async for partition in in_slices(consumer.certain_partitions(), 10):
+        async for consumer in in_slices(self._registry.consumers_of(group)):
+            async for partition in in_slices(consumer.certain_partitions()):
                 name, topic, number = partition.dispatcher.source
                 entries += 1 if name in groups else 2 + len(name) // 100
                 if entries > POSITIONS_MAX:
@@ -55,8 +55,8 @@ class HostedQueues:
     async def hosted_jobs(self, group: str) -> list[Job]:
         """Return the oldest jobs that clients have got from this node."""
         jobs: list[Job] = []
-        async for consumer in in_slices(self._registry.consumers_of(group), 5):
-            async for partition in in_slices(consumer.certain_partitions(), 5):
+        async for consumer in in_slices(self._registry.consumers_of(group)):
+            async for partition in in_slices(consumer.certain_partitions()):
                 jobs = oldest_jobs([*jobs, *islice(_jobs(consumer, partition), CALLS_MAX)])
         return jobs
 

@@ -501,7 +501,7 @@ class InFlightRecords:
             self._resume_leases()
             self._found_nothing = False
             self._update_memory()
-            # Yield, because a long log would delay other tasks.
+            # A cached log never suspends the reader. A budget would make hundreds of readers queue for each record.
             await asyncio.sleep(0)
 
     def _check_stall(self) -> None:

@@ -14,6 +14,7 @@ from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import SMALL_SHARE
 
 log = get_logger("consumers")
 
@@ -24,8 +25,6 @@ SWEEP_INTERVAL_S = 5.0
 Hosted members send few heartbeats. A sweep detects members whose leave request was lost, so that their partitions are
 reassigned, and wakes members that have missed a notification.
 """
-SWEEP_LOOP_SHARE = 0.1
-"""The share of time that a sweep may hold the event loop. Sweeps run constantly, and no request waits for them."""
 
 
 class MemberNotification(msgspec.Struct, frozen=True, array_like=True):
@@ -74,7 +73,7 @@ class MemberNotifier:
         expected: dict[int, list[str]] = defaultdict(list)
         waking: dict[int, list[str]] = defaultdict(list)
         group_of: dict[str, str] = {}
-        yield_budget = YieldBudget(SWEEP_LOOP_SHARE)
+        yield_budget = YieldBudget(SMALL_SHARE)
         for member in members:
             await yield_budget.pause()
             expected[member.node_id].append(member.member_id)

@@ -14,6 +14,7 @@ from ottla.cluster.messaging.log_access.partition_leader_client import DeleteRec
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.records.compression import Compression
@@ -21,7 +22,6 @@ from ottla.records.record import BatchBuilder, Record
 from ottla.retries.ports import NewRecord, RecordGoneError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 from ottla.storage.producers.request_ids import FIRST_ID
-from ottla.storage.work_steps import yield_to_loop
 
 SHARED_BATCH_BYTES = 16 << 10
 """Small records share batches up to this size. All replicas remember each batch's request id for minutes, so with a

@@ -49,8 +49,6 @@ TOO_LARGE_MAX = 8
 """Records that may wait for a client with a sufficient size limit. Others are redelivered later."""
 TOO_LARGE_AGAIN_MS = 60_000
 MAX_TOO_LARGE_PER_STEP = 100
-MAX_EXPIRED_PER_STEP = 500
-"""A group may have 100,000 leases with the same deadline."""
 
 
 class PulledJobs:
@@ -154,8 +152,8 @@ class PulledJobs:
             self._consumer.nack(nack, lease.max_deliveries)
 
     async def expire_leases(self) -> None:
-        """Redeliver records whose lease has expired, or give them up."""
-        async for lease in in_slices(self.leases.end_expired(), MAX_EXPIRED_PER_STEP):
+        """Redeliver records whose lease has expired, or give them up. 100,000 may have the same deadline."""
+        async for lease in in_slices(self.leases.end_expired()):
             if lease.max_deliveries:
                 self._records.miss_deadline(lease.ack_id, lease.max_deliveries, alone=lease.alone)
             else:

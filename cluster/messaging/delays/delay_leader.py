@@ -20,12 +20,12 @@ from ottla.cluster.messaging.publishing.repeated_requests import check_same, reu
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriable_refusal
 from ottla.common import formats
 from ottla.common.clock import Clock
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import parse_header
-from ottla.storage.work_steps import yield_to_loop
 
 WAITING_MAX = 250_000
 """Batches that a node stores until they are due, each with some 400 bytes of memory.

@@ -14,8 +14,8 @@ from ottla.cluster.messaging.delays.records import DelayKey
 from ottla.cluster.messaging.delays.requests import FinishDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery, Stage
 from ottla.common.concurrency import wait_for_event
+from ottla.common.rounds import yield_to_loop
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.storage.work_steps import yield_to_loop
 
 DUE_PER_STEP = 1000
 """Due batches per iteration of the event loop: two or three milliseconds."""

@@ -17,10 +17,10 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.common.rounds import yield_to_loop
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.batch import iter_headers
 from ottla.storage.disk_reads import read_without_blocking
-from ottla.storage.work_steps import yield_to_loop
 
 CALL_S = 60.0
 """Up to a gigabyte may have to be searched."""

@@ -36,10 +36,10 @@ from ottla.common.clock import Clock
 from ottla.common.concurrency import wait_for_event
 from ottla.common.cron import CronError
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
-from ottla.storage.work_steps import yield_to_loop
 
 log = get_logger("delays")
 

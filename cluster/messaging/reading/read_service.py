@@ -11,7 +11,6 @@ from contextlib import asynccontextmanager
 from functools import partial
 from weakref import WeakValueDictionary
 
-from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.cluster.messaging.log_access.dependencies import ReadDependencies, Supervisor
 from ottla.cluster.messaging.reading.cursor import PARTITIONS_MAX
 from ottla.cluster.messaging.reading.read_options import ReadOptions
@@ -21,6 +20,7 @@ from ottla.cluster.messaging.reading.topic_reader import TopicReader
 from ottla.cluster.peers.rpc import ATTEMPT_S
 from ottla.common.commands import command_line
 from ottla.common.concurrency import run_to_their_ends
+from ottla.common.rounds import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage

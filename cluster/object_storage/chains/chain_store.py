@@ -20,12 +20,12 @@ from ottla.cluster.object_storage.chains.object_format import (
 )
 from ottla.cluster.object_storage.keys import ObjectName
 from ottla.cluster.object_storage.stores import Stores
+from ottla.common.rounds import yield_to_loop
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import Loss, ManifestEntry, ObjectChain, RemoteLog, entry_without_object, overlap
 from ottla.object_store.limited_store import repeated
 from ottla.object_store.store import DamagedObjectError, MissingObjectError, ObjectStore, ObjectStoreError
 from ottla.storage.log_config import MAX_BATCH_BYTES
-from ottla.storage.work_steps import yield_to_loop
 
 LOST = (MissingObjectError, DamagedObjectError)
 MANIFESTS_CACHED = 256

@@ -21,13 +21,13 @@ from ottla.cluster.object_storage.messages import BackupError, StorageReply
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.common.rounds import yield_to_loop
 from ottla.kraft.metadata.remote_log import RemoteLog, RemoteState
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
 from ottla.records.replaced_values import with_replaced_values
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.log_append import AppendInfo
-from ottla.storage.work_steps import yield_to_loop
 
 DOWNLOADS_MAX = 8
 

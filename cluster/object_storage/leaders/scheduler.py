@@ -32,6 +32,7 @@ from ottla.cluster.replication.partition_state import ElectedState, LeaderState
 from ottla.cluster.replication.remote_part import has_remote_part, uploaded_offset, uses_object_store
 from ottla.common.concurrency import wait_for_event
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import SMALL_SHARE, yield_to_loop
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.remote_log import RemoteState
@@ -166,7 +167,7 @@ class LeaderScheduler:
             if job in (Job.COPY, Job.SEARCH) and job not in progress.pauses and not self._next_job(partition, progress):
                 # Other partitions may wait for this one.
                 self.wake.set()
-            await asyncio.sleep(0)
+            await yield_to_loop(SMALL_SHARE)
         progress.is_busy = False
 
     def _pause(self, progress: _Progress, job: Job, reason: str) -> None:

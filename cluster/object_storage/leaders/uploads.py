@@ -19,13 +19,13 @@ from ottla.cluster.object_storage.leaders.cuts import PartitionCut
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.remote_part import uploaded_offset
+from ottla.common.rounds import yield_to_loop
 from ottla.kraft.metadata.remote_log import Loss, ObjectChain, RemoteLog, without
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.batch import parse_header
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.leader_epochs import LeaderEpochs
-from ottla.storage.work_steps import yield_to_loop
 
 CHUNK_BYTES = 1 << 20
 OBJECT_BYTES = 8 << 20

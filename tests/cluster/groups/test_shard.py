@@ -95,7 +95,7 @@ class Node:
 def on_node(work: Callable[[Node], Awaitable[None]], **settings: Any) -> None:
     async def running() -> None:
         node = Node(**settings)
-        await node.shard.load(asyncio.Lock())
+        await node.shard.load()
         async with asyncio.timeout(WAITS_S):
             await work(node)
         node.shard.close()
@@ -157,7 +157,7 @@ def test_offsets_that_exceed_one_batch_can_be_stored_and_deleted() -> None:
         await node.shard.call(Delete(G))
         assert not node.coordinator.exists(G)
         after = Node(node.partition)
-        await after.shard.load(asyncio.Lock())
+        await after.shard.load()
         assert not after.coordinator.exists(G)
         after.shard.close()
 
@@ -189,7 +189,7 @@ def test_offsets_without_a_topic_id_get_it_before_the_first_request(is_created_a
         after = Node(node.partition)
         if is_created_again:
             after.coordinator.update_topics(Harness({"t": 3}).topics, deleted=["t"])
-        await after.shard.load(asyncio.Lock())
+        await after.shard.load()
         offsets = list(after.shard.require_loaded().offsets.of(G).values())
         expected = CommittedOffset(1, -1, "", NOW_MS, topic_id=TOPIC_ID)
         assert offsets == ([] if is_created_again else [expected] * (RECORDS_PER_STEP + 1))
@@ -203,7 +203,7 @@ def test_loading_waits_until_the_topic_ids_can_be_stored() -> None:
         await node.commit(1, topic_id=None)
         state = lead(node.partition, 2, isr=(1,), min_isr=2)
         after = Node(node.partition)
-        loading = asyncio.create_task(after.shard.load(asyncio.Lock()))
+        loading = asyncio.create_task(after.shard.load())
         await asyncio.sleep(10)
         assert not after.shard.is_loaded
         state.min_insync_replicas = 1
@@ -221,7 +221,7 @@ def test_loading_yields_to_other_tasks() -> None:
         for _ in range(5):
             await node.commit(2 * RECORDS_PER_STEP)
         after = Node(node.partition)
-        loading = asyncio.create_task(after.shard.load(asyncio.Lock()))
+        loading = asyncio.create_task(after.shard.load())
         turns = 0
         while not loading.done():
             await asyncio.sleep(0)

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
     MAX_KEEPALIVES_PER_STEP,
@@ -19,6 +18,7 @@ from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit
 from ottla.cluster.security.authorization.authorizer import AllowAll
+from ottla.common.rounds import CALLBACKS_PER_ROUND
 from ottla.simulator.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
 from tests.support.callers import ANYBODY

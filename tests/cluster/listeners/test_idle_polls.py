@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 
 from ottla.cluster.errors import UnknownTopicOrPartitionError
-from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.replication.partition import Partition
+from ottla.common.rounds import CALLBACKS_PER_ROUND
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, CONSUMER_BYTE_RATE, entity
 from ottla.kraft.metadata.records import QuotaEntity

@@ -11,7 +11,6 @@ import pytest
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.limits.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.limits.stream_limiter import STREAM_BYTES, StreamLimiter
 from ottla.cluster.listeners.grpc.errors import status_code
@@ -26,6 +25,7 @@ from ottla.cluster.listeners.grpc.handlers.log.stream_fetch import (
 )
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
+from ottla.common.rounds import CALLBACKS_PER_ROUND
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.simulator.loop import simulate

@@ -1,6 +1,8 @@
 """Fetch: minimum bytes, waiting, and size limits that never block a large batch. Also ListOffsets."""
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,15 +17,9 @@ from ottla.cluster.errors import (
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.fetch import (
-    FROM_LEADER,
-    PARTITIONS_PER_STEP,
-    FetchClient,
-    Fetched,
-    FetchPosition,
-    FetchService,
-)
+from ottla.cluster.services.fetch import FROM_LEADER, FetchClient, Fetched, FetchPosition, FetchService
 from ottla.cluster.services.offsets import OffsetFound, OffsetQuery, OffsetService
+from ottla.common.interleaving import Interleaving
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.simulator.loop import simulate
 from ottla.storage.append_times import AppendTimes
@@ -78,9 +74,15 @@ async def test_the_wait_ends_when_there_is_enough() -> None:
     assert not len(partition.on_commit)
 
 
+@pytest.fixture
+def every_pause_yields(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Interleaving, "maybe_yield", lambda _self: asyncio.sleep(0))
+
+
+@pytest.mark.usefixtures("every_pause_yields")
 def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
     """Reading 2,000 partitions at once used to block the event loop for half a second."""
-    count = 5 * PARTITIONS_PER_STEP
+    count = 100
 
     async def run() -> None:
         partitions = [leading(index) for index in range(count)]
@@ -100,8 +102,8 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
             while True:
                 await asyncio.sleep(0)
                 turns += 1
-                if turns == 2:
-                    # Partition 0 was read in the first round, and the fetch does not watch for appends yet.
+                if turns == 10:
+                    # Partition 0 has been read, and the fetch does not watch for appends yet.
                     append(partitions[0], b"x")
 
         waiting = asyncio.create_task(other())
@@ -109,7 +111,7 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
         began_s = loop.time()
         found = await harness.fetch(ANYBODY, wanted, max_wait_s=5.0, min_bytes=1, max_bytes=1000)
         waiting.cancel()
-        assert len(set(read_in[:count])) >= count // PARTITIONS_PER_STEP - 1
+        assert len(set(read_in[:count])) == count
         assert found[0].next_offset == 1
         assert loop.time() == began_s
         assert sum(len(each.on_commit) for each in partitions) == 0
@@ -117,13 +119,17 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
     simulate(run())
 
 
-@pytest.mark.parametrize("count", [PARTITIONS_PER_STEP - 1, PARTITIONS_PER_STEP, PARTITIONS_PER_STEP + 1])
-async def test_a_fetch_sees_a_commit_between_its_read_and_its_wait(count: int) -> None:
-    partitions, loop = [leading(index) for index in range(count)], asyncio.get_running_loop()
-    loop.call_soon(append, partitions[0], b"x")
+@pytest.mark.usefixtures("every_pause_yields")
+@pytest.mark.parametrize("iterations", range(8))
+async def test_a_fetch_sees_a_commit_between_its_read_and_its_wait(iterations: int) -> None:
+    partitions, loop = [leading(index) for index in range(3)], asyncio.get_running_loop()
+    commit: Callable[[], object] = partial(append, partitions[0], b"x")
+    for _ in range(iterations):
+        commit = partial(loop.call_soon, commit)
+    loop.call_soon(commit)
     began_s = loop.time()
     service = FetchService(Served(lambda _, index: partitions[index]), TrafficCounters())
-    wanted = [at(0, index) for index in range(count)]
+    wanted = [at(0, index) for index in range(3)]
     results = await service.fetch(ANYBODY, wanted, max_wait_s=5.0, min_bytes=1, max_bytes=1000)
     assert (loop.time() - began_s, results[0].next_offset) == (0, 1)
 

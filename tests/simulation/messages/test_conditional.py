@@ -9,7 +9,6 @@ import pytest
 
 from ottla.cluster.messaging.conditional import key_scan
 from ottla.cluster.messaging.conditional.conditional_leader import ConditionalLeader
-from ottla.cluster.messaging.conditional.scan_turns import ScanTurns
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
@@ -286,20 +285,6 @@ async def test_a_short_scan_does_not_wait_for_a_long_one_whose_caller_then_leave
             long.cancel()
             await asyncio.sleep(10)
         assert max(steps) < 10
-
-
-async def test_the_scan_with_the_least_work_left_continues_first() -> None:
-    turns, order = ScanTurns(), list[int]()
-
-    async def scan(steps: int) -> None:
-        for left in range(steps, 0, -1):
-            await turns.wait(left)
-            order.append(steps)
-
-    cancelled = asyncio.create_task(turns.wait(0))
-    asyncio.get_running_loop().call_soon(cancelled.cancel)
-    await asyncio.gather(scan(4), scan(2), scan(3))
-    assert order == [2, 2, 3, 3, 3, 4, 4, 4, 4]
 
 
 async def test_a_batch_that_cannot_be_decoded_may_have_the_key() -> None:

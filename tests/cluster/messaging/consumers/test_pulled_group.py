@@ -1,6 +1,7 @@
 """A group that clients pull from, without its consumer."""
 
 import asyncio
+import random
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
@@ -14,6 +15,7 @@ from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.nacks import DEADLINE_MISSED, NegativeAck
 from ottla.cluster.messaging.consumers.pull_messages import Receive
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup, TooManyPullsError
+from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.kraft.metadata.group_config import NO_LIMITS
 from tests.support.callers import ANYBODY
 
@@ -164,6 +166,7 @@ async def test_ten_thousand_pulls_of_a_group_may_wait() -> None:
 
 @pytest.mark.virtual_time
 async def test_the_leases_of_the_largest_pull_expire_in_several_iterations_of_the_loop() -> None:
+    INTERLEAVING.set(Interleaving(random.Random(1), yield_chance=0.001))
     consumer, loop, expired = mock_consumer(), asyncio.get_running_loop(), []
     consumer.commits.take_outcomes.return_value = [], []
     consumer.take_records.return_value = [SimpleNamespace(ack_id=f"{number}", size=1) for number in range(10_000)]
@@ -181,4 +184,4 @@ async def test_the_leases_of_the_largest_pull_expire_in_several_iterations_of_th
     running = loop.create_task(group.run_until_idle())
     await asyncio.sleep(10.1)
     running.cancel()
-    assert (by_next_iteration, len(expired)) == ([500], 10_000)
+    assert by_next_iteration[0] < len(expired) == 10_000

@@ -1,8 +1,8 @@
 """AdminService's methods for settings and client quotas."""
 
-import asyncio
 from collections.abc import Mapping
 
+from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.grpc.calls import Call
 from ottla.cluster.listeners.grpc.errors import of_refusal, to_proto
@@ -43,10 +43,8 @@ class GrpcConfigs:
         await self._admin.refresh_topics(
             resource.name for resource in request.resources if resource.type == pb.RESOURCE_TYPE_TOPIC
         )
-        for resource in request.resources:
+        async for resource in in_slices(request.resources):
             response.resources.append(self._described(call, resource))
-            # Each resource takes a third of a millisecond, and a cluster may have thousands.
-            await asyncio.sleep(0)
         return response
 
     async def AlterConfigs(self, request: pb.AlterConfigsRequest, call: Call) -> pb.AlterConfigsResponse:

@@ -36,7 +36,7 @@ class GrpcQueues:
         if group.dead_letters is not None and access.has_right(TOPIC, topic_names.dead_letters(group_id)):
             response.dead_letters = group.dead_letters
             response.may_have_more_dead_letters = group.may_have_more_dead_letters
-        async for lag in in_slices(lags, 20):
+        async for lag in in_slices(lags):
             response.partitions.add(
                 topic=lag.topic,
                 partition=lag.partition,

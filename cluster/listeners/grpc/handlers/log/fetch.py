@@ -3,13 +3,13 @@
 import msgspec
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.grpc.handlers.log.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.handlers.plain_records import PlainRecords, ResponseBudget
 from ottla.cluster.listeners.grpc.handlers.topic_ids import optional_topic_id
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService, Isolation
+from ottla.common.rounds import RoundLimiter
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2 as pb
 

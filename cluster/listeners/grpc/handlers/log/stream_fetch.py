@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.limits.request_bounds import check_entries
 from ottla.cluster.limits.stream_limiter import TooManyStreamsError
 from ottla.cluster.listeners.grpc.calls import Stream
@@ -20,6 +21,7 @@ from ottla.cluster.listeners.grpc.handlers.plain_records import RecordExceedsFet
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FROM_LEADER, FetchClient
 from ottla.cluster.services.subscriptions import FetchSubscriptions
+from ottla.common.rounds import SMALL_SHARE
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
 from ottla.v1 import log_pb2 as pb
@@ -129,9 +131,9 @@ class _FetchStream:
         self._credit = min(self._credit + message.credit_bytes, MAX_CREDIT_BYTES)
         for partition in message.unsubscribe:
             self._subscriptions.drop(partition.topic, partition.partition)
-        for number, subscription in enumerate(message.subscribe, 1):
-            if number % PARTITIONS_MAX == 0:
-                await asyncio.sleep(0)
+        yield_budget = YieldBudget(SMALL_SHARE)
+        for subscription in message.subscribe:
+            await yield_budget.pause()
             if (length := len(subscription.topic)) > MAX_NAME_LENGTH:
                 raise InvalidRequestError(
                     f"a subscription's topic has {length} characters: a topic's name has at most {MAX_NAME_LENGTH}"

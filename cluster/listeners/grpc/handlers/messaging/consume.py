@@ -12,7 +12,6 @@ from ottla.cluster.limits.processing_limit import (
     ProcessingTimeoutError,
 )
 from ottla.cluster.limits.request_bounds import check_entries
-from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import Reservation, SendBudget
 from ottla.cluster.listeners.grpc.calls import Stream
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
@@ -31,6 +30,7 @@ from ottla.cluster.security.authorization.authorizer import AuthorizationError, 
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.node_log import get_logger
+from ottla.common.rounds import RoundLimiter
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, UnsupportedMetadataLevelError
 from ottla.v1 import messaging_pb2 as pb

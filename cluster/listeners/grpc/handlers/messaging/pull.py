@@ -4,7 +4,6 @@ import math
 from itertools import accumulate
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.listeners.grpc.handlers.messaging.received import count_delivered, put
 from ottla.cluster.listeners.grpc.handlers.messaging.subscribing import check_group, check_topics, checked_nack
@@ -16,6 +15,7 @@ from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
+from ottla.common.rounds import RoundLimiter
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 

@@ -9,7 +9,6 @@ from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.limits.call_throttle import PAUSE_MAX_S, CallThrottle
 from ottla.cluster.limits.quota_buckets import ClientQuotas
-from ottla.cluster.limits.round_limiter import RoundLimiter
 from ottla.cluster.limits.send_budget import Reservation, UnreadResponsesError
 from ottla.cluster.listeners.grpc.handlers import plain_records
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import (
@@ -34,6 +33,7 @@ from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery
+from ottla.common.rounds import RoundLimiter
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.records.placeholders import placeholder_reason
