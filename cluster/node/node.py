@@ -162,7 +162,8 @@ class Node:
         if old := find_old_directory(environment.disk):
             voters = parse_voters(self._config.controller_quorum_voters)
             migration = migrate(environment.disk, old, self._config.node_id, voters, network.grpc)
-            waiting = asyncio.get_running_loop().create_task(migration)
+            # A task, so that its result can be read. `run_until_first_ends` awaits it.
+            waiting = asyncio.create_task(migration)  # noqa: TID251
             await run_until_first_ends(waiting, self._signalled.wait(), self._stop_requested.wait())
             if self._signalled.is_set() or self._stop_requested.is_set():
                 return

@@ -157,7 +157,7 @@ class HostNames:
         if host not in self._running:
             loop = asyncio.get_running_loop()
             # No task group: the lookup outlives the attempt that starts it. `close` cancels it.
-            self._running[host] = _Lookup(loop.create_task(self._ask(host)), loop.time())
+            self._running[host] = _Lookup(asyncio.create_task(self._ask(host)), loop.time())  # noqa: TID251
         return self._running[host]
 
     async def _ask(self, host: str) -> Addresses | OSError:

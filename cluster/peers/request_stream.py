@@ -145,7 +145,7 @@ class RequestStream:
         """Begin to open the stream, unless it is open."""
         if self._task is None:
             # No task group: the stream outlives the call that opens it. `close` awaits the task.
-            self._task = asyncio.get_running_loop().create_task(self._run())
+            self._task = asyncio.create_task(self._run())  # noqa: TID251
 
     async def _run(self) -> None:
         reason: OttlaError = PeerGoneError(f"the stream to {self._peer} has ended")
@@ -193,7 +193,7 @@ async def serve(service: PeerService, stream: PeerStream, share_bytes: int) -> N
             for request in _request_decoder.decode(await stream.receive()):
                 # No task group: the stream's end cancels these tasks below, and must not wait for their handlers.
                 # `_answer` reports every error to the peer.
-                task = asyncio.get_running_loop().create_task(_answer(service, stream.peer_id, request, outbox))
+                task = asyncio.create_task(_answer(service, stream.peer_id, request, outbox))  # noqa: TID251
                 answering[task] = len(request.data)
                 held_bytes += len(request.data)
                 task.add_done_callback(answered)

@@ -227,10 +227,9 @@ class App(Router):
         asyncio.run(self._run())
 
     async def _run(self) -> None:
-        loop = asyncio.get_running_loop()
         stopped = asyncio.Event()
         # No task group: a signal cancels only the start. It is awaited below.
-        beginning = loop.create_task(self._start(OwnProcess()))
+        beginning = asyncio.create_task(self._start(OwnProcess()))  # noqa: TID251
 
         def stop() -> None:
             beginning.cancel()

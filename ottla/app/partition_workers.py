@@ -156,7 +156,7 @@ class PartitionWorkers:
             worker = self._worker(topic_partition, subscriptions, lease, state)
             worker.control(self._controls.of_partition(topic_partition))
             # No task group: a worker outlives this callback. `_ended` reports its error, and `_close` awaits it.
-            task = asyncio.get_running_loop().create_task(self._run(worker))
+            task = asyncio.create_task(self._run(worker))  # noqa: TID251
             task.add_done_callback(self._ended)
             self.owned[topic_partition] = OwnedPartition(
                 worker, lease, state.counts, task, subscriptions[0].settings.step

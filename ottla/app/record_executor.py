@@ -103,7 +103,7 @@ class RecordExecutor:
         # A copy, so that context variables of a handler do not affect the next one.
         context: Context = self._context.copy()
         # No task group: it would wait for a handler that ignores its cancellation. `drain` awaits the tasks.
-        task = asyncio.get_running_loop().create_task(work, context=context)
+        task = asyncio.create_task(work, context=context)  # noqa: TID251
         self._tasks.add(task)
         task.add_done_callback(self._ended)
 

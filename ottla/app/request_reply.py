@@ -76,7 +76,7 @@ class RequestReply:
         self._next = await self._cluster.logs.end(self._topic, 0)
         work = through_outages(f"replies in {self._topic} cannot be read", self._read)
         # No task group: an error fails only the open requests, not the app. `stop` awaits the task.
-        self._reading = asyncio.get_running_loop().create_task(work)
+        self._reading = asyncio.create_task(work)  # noqa: TID251
         self._reading.add_done_callback(self._fail_open_requests)
 
     def _fail_open_requests(self, reading: asyncio.Task[None]) -> None:

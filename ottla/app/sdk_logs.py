@@ -124,7 +124,7 @@ class SdkLogs:
             await producer.stop()
             raise
         # No task group: the task outlives this call, and gives its errors to the readers. `close` awaits it.
-        self._task = asyncio.get_running_loop().create_task(self._follow())
+        self._task = asyncio.create_task(self._follow())  # noqa: TID251
 
     async def producer(self) -> Producer:
         """Return the producer. The first call starts it, which needs the right to write."""

@@ -110,10 +110,10 @@ class AppRunner:
             await self._cluster.close()
             raise
         # This task holds the app's task group, which outlives this call. `stop` awaits it.
-        self._work = asyncio.get_running_loop().create_task(self._run())
+        self._work = asyncio.create_task(self._run())  # noqa: TID251
         self._work.add_done_callback(self._log_failure)
         # This task only waits for events, and is cancelled below.
-        begun = asyncio.get_running_loop().create_task(self._begun())
+        begun = asyncio.create_task(self._begun())  # noqa: TID251
         try:
             await wait_for_futures((self._work, begun), until_first=True)
         except asyncio.CancelledError:
@@ -168,7 +168,7 @@ class AppRunner:
     async def until(self, stopped: asyncio.Event) -> None:
         """Wait until the event is set or the app fails; `stop` then raises the error."""
         # This task only waits for the event, and is cancelled below.
-        waiting = asyncio.get_running_loop().create_task(stopped.wait())
+        waiting = asyncio.create_task(stopped.wait())  # noqa: TID251
         await wait_for_futures((self._task, waiting), until_first=True)
         waiting.cancel()
 
@@ -179,7 +179,7 @@ class AppRunner:
             for worker in self.workers:
                 worker.stop()
         # This task only waits for events, and is cancelled below.
-        drained = asyncio.get_running_loop().create_task(self._drained())
+        drained = asyncio.create_task(self._drained())  # noqa: TID251
         await wait_for_futures((self._task, drained), until_first=True)
         drained.cancel()
         is_late = any(worker.partitions.is_late for worker in self.workers) or has_running_threads()

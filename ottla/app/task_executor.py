@@ -22,7 +22,7 @@ class TaskExecutor(ABC):
         """Completes with an exception if this executor fails because of an internal error."""
         self._cancellation = Cancellation()
         # No task group: it would wait for a handler that ignores its cancellation. `drain` awaits the task.
-        self._task = asyncio.get_running_loop().create_task(self.work(), context=self._cancellation.context())
+        self._task = asyncio.create_task(self.work(), context=self._cancellation.context())  # noqa: TID251
         self._task.add_done_callback(self._ended)
 
     @abstractmethod

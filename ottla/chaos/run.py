@@ -124,7 +124,7 @@ class ChaosRun:
                 )
                 recorder.record(started)
             # A task of its own, awaited here: a failed TaskGroup may leave a cancellation request on its task.
-            await asyncio.get_running_loop().create_task(self._run_phases())
+            await asyncio.create_task(self._run_phases())  # noqa: TID251
         except* OttlaError as errors:
             recorder.record(RunAborted(recorder.now(), str(first_error(errors))))
         finally:

@@ -36,9 +36,8 @@ class Background:
         """Start the task group."""
         assert not self.is_running, "a second task group would never be stopped"
         started = asyncio.Event()
-        loop = asyncio.get_running_loop()
         # This task holds the group, because a client outlives the call that starts it. `stop` awaits it.
-        self._task = loop.create_task(self._supervise(started), name=self._name)
+        self._task = asyncio.create_task(self._supervise(started), name=self._name)  # noqa: TID251
         await started.wait()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:

@@ -231,9 +231,8 @@ class GroupSession:
             if topic_partition not in self._draining:
                 self._reader.pause(topic_partition)
                 # No task group: the listener's error must not end the consumer. `_drained` gives it to `poll`.
-                task = self._draining[topic_partition] = asyncio.get_running_loop().create_task(
-                    self._listener.drain(topic_partition)
-                )
+                task = asyncio.create_task(self._listener.drain(topic_partition))  # noqa: TID251
+                self._draining[topic_partition] = task
                 task.add_done_callback(partial(self._drained, topic_partition))
 
     def _drained(self, topic_partition: TopicPartition, task: asyncio.Task[None]) -> None:

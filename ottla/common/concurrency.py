@@ -50,9 +50,8 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, object] | asyncio.Futu
 
     Raises the error of the coroutine that failed first, and nothing if one has returned. Other errors become notes.
     """
-    loop = asyncio.get_running_loop()
     # Not a TaskGroup, for the reason in this module's docstring. The `finally` block cancels and awaits every task.
-    tasks = [each if isinstance(each, asyncio.Future) else loop.create_task(each) for each in work]
+    tasks = [each if isinstance(each, asyncio.Future) else asyncio.create_task(each) for each in work]  # noqa: TID251
     try:
         try:
             await wait_for_futures(tasks, until_first=True)
@@ -89,7 +88,7 @@ async def run_uncancelled[T](work: asyncio.Future[T] | Coroutine[Any, Any, T], g
     cancels the next `await`. With `grace_s`, the work is cancelled that much later, too.
     """
     # A TaskGroup would pass the cancellation on to the work. The loop below awaits the task.
-    future = work if isinstance(work, asyncio.Future) else asyncio.get_running_loop().create_task(work)
+    future = work if isinstance(work, asyncio.Future) else asyncio.create_task(work)  # noqa: TID251
     cancelled: asyncio.CancelledError | None = None
     while not future.done():
         try:

@@ -122,7 +122,7 @@ class Outbox:
         except Exception as error:  # noqa: BLE001 - a driver may raise anything in an outage, and `run` tries again
             log.warning("the tables in %s cannot be created yet: %r", self._database, error)
         # No task group: it would wrap the errors of the caller's block. The task is awaited below.
-        task = asyncio.get_running_loop().create_task(self.run())
+        task = asyncio.create_task(self.run())  # noqa: TID251
         try:
             yield
         finally:

@@ -155,7 +155,7 @@ class Relay:
                     by_topic[row.topic].append(row)
             for topic, rows in by_topic.items():
                 # No task group: it would cancel at once, but `_send` lets records in flight arrive first.
-                sending[topic] = loop.create_task(self._send_rows(OutboxBatch(producer, closed), rows))
+                sending[topic] = asyncio.create_task(self._send_rows(OutboxBatch(producer, closed), rows))  # noqa: TID251
             pause_s = backoff.after_round_s(was_in_vain=not by_topic)
             if self._last_holder:
                 pause_s = max(pause_s, REST_FACTOR * (loop.time() - began_s))

@@ -55,7 +55,7 @@ class EmbeddedNode:
         context.run(JOURNAL.set, self._journal.of(self.node_id))
         node = self._node = Node(self._config, self.machine)
         # No task group: a node that is killed or fails must not end the others. `kill` awaits the task.
-        self._task = asyncio.get_running_loop().create_task(node.run_node(), context=context)
+        self._task = asyncio.create_task(node.run_node(), context=context)  # noqa: TID251
 
     async def serving(self) -> None:
         """Wait until the node serves. Raises EmbeddedError with the reason if it has failed."""
@@ -63,7 +63,7 @@ class EmbeddedNode:
         assert self._task is not None
         living = self._task
         # This task only waits for the event, and is cancelled below.
-        serving = asyncio.get_running_loop().create_task(self._node.serving.wait())
+        serving = asyncio.create_task(self._node.serving.wait())  # noqa: TID251
         try:
             await wait_for_futures((living, serving), until_first=True)
         finally:

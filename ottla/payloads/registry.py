@@ -104,7 +104,7 @@ class SchemaRegistry(Schemas):
         task = self._fetching.get(schema_id)
         if task is None:
             # No task group: all callers await this task, and it must survive the cancellation of the first.
-            task = asyncio.get_running_loop().create_task(self._fetch(schema_id))
+            task = asyncio.create_task(self._fetch(schema_id))  # noqa: TID251
             self._fetching[schema_id] = task
             task.add_done_callback(lambda done: self._on_fetched(schema_id, done))
         return await shielded(task)

@@ -87,7 +87,7 @@ class DeletedRecords:
         # Without room, the reader's buffer may be all that has records.
         if self._buffered.by_offset or not self._engine.room:
             # No task group: a node has thousands of idle partitions, which should not each keep a task for this.
-            self._next_step = asyncio.get_running_loop().create_task(self._check())
+            self._next_step = asyncio.create_task(self._check())  # noqa: TID251
             self._next_step.add_done_callback(self._on_checked)
 
     def _on_checked(self, task: asyncio.Task[None]) -> None:

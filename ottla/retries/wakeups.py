@@ -40,7 +40,7 @@ class Wakeups:
             if self._timer is not None:
                 self._timer.cancel()
             # No task group: a callback starts it. It only waits, and `stop` cancels it.
-            self._timer = None if due_ms == NEVER_MS else asyncio.get_running_loop().create_task(self._wait())
+            self._timer = None if due_ms == NEVER_MS else asyncio.create_task(self._wait())  # noqa: TID251
             self._due_ms = due_ms
 
     async def _wait(self) -> None:

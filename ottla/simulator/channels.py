@@ -85,7 +85,7 @@ class SimChannels:
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Deliver messages in the background, even after the client has closed, as the kernel of its machine does."""
         # No owner lives long enough for a TaskGroup. `simulate` cancels what is left, and reports errors.
-        task = asyncio.get_running_loop().create_task(work)
+        task = asyncio.create_task(work)  # noqa: TID251
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
 

@@ -90,9 +90,8 @@ class SimNode:
         self.check_outcome()
         self.disk.kill()
         self.lives += 1
-        loop = asyncio.get_running_loop()
         # A process may fail without ending the test, so it is in no TaskGroup. `_die` awaits it.
-        self._task = loop.create_task(self._run_process(), name=f"node {self.node_id}")
+        self._task = asyncio.create_task(self._run_process(), name=f"node {self.node_id}")  # noqa: TID251
 
     def shown_ms(self) -> int:
         """Return the time that the wall clock of the node's machine shows."""

@@ -7,11 +7,12 @@ as with TCP (see `Links`). When a process dies, its streams break at once, unles
 import asyncio
 import hashlib
 import random
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from contextvars import copy_context
 from functools import cached_property
 from math import inf
+from typing import Any
 
 from ottla.cluster.peers.host_names import Addresses, HostNames
 from ottla.cluster.peers.links import Links
@@ -220,7 +221,7 @@ class SimPeerNetwork:
         outbound = _Pipe(self._network, self.node_id, peer.node_id)
         inbound = _Pipe(self._network, peer.node_id, self.node_id)
         # A TaskGroup cannot span the `yield`. Either end cancels the task, and so does `kill`.
-        connection = asyncio.get_running_loop().create_task(_carry_both(outbound, inbound))
+        connection = asyncio.create_task(_carry_both(outbound, inbound))  # noqa: TID251
         self._track_task(connection)
         serving = listener.spawn(
             listener.serve_stream(method, _StreamEnd(self.node_id, self._address, inbound, outbound), connection)
@@ -265,12 +266,11 @@ class SimPeerNetwork:
         for task in list(self._tasks):
             task.cancel()
 
-    def spawn(self, work: asyncio.Future[None] | object) -> asyncio.Task[None]:
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start work that this node does for a peer. It runs in this node's context, so that it pauses with it."""
         assert not self.dead, "nothing would ever end this work"
-        loop = asyncio.get_running_loop()
         # This stands for gRPC's server, outside the node's TaskGroup. `kill` cancels it; `simulate` reports its errors.
-        task: asyncio.Task[None] = loop.create_task(work, context=self._context.copy())  # type: ignore[arg-type]
+        task = asyncio.create_task(work, context=self._context.copy())  # noqa: TID251
         self._track_task(task)
         return task
 

@@ -195,7 +195,7 @@ class MemoryCluster:
 
         self.moves += 1
         # No task group: this cluster has no task of its own. `discard_delayed` cancels what is left.
-        task = asyncio.get_running_loop().create_task(deliver())
+        task = asyncio.create_task(deliver())  # noqa: TID251
         self._later.add(task)
         task.add_done_callback(self._later.discard)
 

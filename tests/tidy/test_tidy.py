@@ -4,6 +4,7 @@ import ast
 import re
 import subprocess
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -48,6 +49,19 @@ def test_every_public_module_says_what_it_is() -> None:
         if path.name != "__init__.py" and not ast.get_docstring(ast.parse(path.read_text(encoding="utf-8")))
     ]
     assert silent == []
+
+
+def test_a_task_outside_a_group_gives_its_reason() -> None:
+    """Ruff bans `asyncio.create_task`. It sees neither the loop's method, nor whether an exception is explained."""
+    found = [
+        f"{path.relative_to(ROOT)}:{number}"
+        for path in written_python()
+        if path.relative_to(ROOT).parts[0] not in ("tests", "examples")
+        for number, (above, line) in enumerate(pairwise(path.read_text(encoding="utf-8").splitlines()), 2)
+        if re.search(r"loop(\(\))?\.create_task\(", line)
+        or ("asyncio.create_task(" in line and not above.lstrip().startswith("#"))
+    ]
+    assert found == []
 
 
 @pytest.mark.parametrize("forbidden", ["/work/", "/root/"])

@@ -55,7 +55,7 @@ class LiveRoutes:
         loop = asyncio.get_running_loop()
         sent: dict[str, LiveUpdate] = {}
         # A generator must not yield inside a TaskGroup. The `finally` below cancels and awaits these tasks.
-        tasks = {loop.create_task(self._evaluate(caller, path)) for path in set(request.path)}
+        tasks = {asyncio.create_task(self._evaluate(caller, path)) for path in set(request.path)}  # noqa: TID251
         try:
             while tasks:
                 done, _ = await wait_for_futures(tasks, until_first=True)
@@ -63,7 +63,8 @@ class LiveRoutes:
                     update = task.result()
                     tasks.remove(task)
                     pause_s = _pause_s(update.path, loop.time())
-                    tasks.add(loop.create_task(self._evaluate(caller, update.path, pause_s)))
+                    # Supervised like the first ones.
+                    tasks.add(asyncio.create_task(self._evaluate(caller, update.path, pause_s)))  # noqa: TID251
                     if sent.get(update.path) != update:
                         sent[update.path] = update
                         yield update

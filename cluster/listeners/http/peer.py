@@ -105,9 +105,8 @@ class HttpPeer:
 
     async def unless_disconnected[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of `work`. If the client disconnects, cancel `work` and raise HttpPeerError."""
-        loop = asyncio.get_running_loop()
         # No task group: it would wrap the errors of `work` in an ExceptionGroup. Both tasks are awaited below.
-        tasks = working, _ = loop.create_task(work), loop.create_task(self._wait_for_disconnect())
+        tasks = working, _ = asyncio.create_task(work), asyncio.create_task(self._wait_for_disconnect())  # noqa: TID251
         try:
             await wait_for_futures(tasks, until_first=True)
         finally:

@@ -148,7 +148,7 @@ class InFlightRecords:
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         # This task is not in the consumer's TaskGroup, because an error there would end all of its partitions. `drain`
         # cancels the task, and `failed` passes its error to the partition's worker.
-        self._feeding: asyncio.Task[None] | None = asyncio.get_running_loop().create_task(self._feed())
+        self._feeding: asyncio.Task[None] | None = asyncio.create_task(self._feed())  # noqa: TID251
         self._feeding.add_done_callback(self._on_task_done)
         self._resume_leases()
 
@@ -210,7 +210,7 @@ class InFlightRecords:
             and self._fetched_bytes < FETCH_AHEAD_BYTES / 2
         ):
             # Supervised like `_feeding`, and for the same reason.
-            self._fetching = asyncio.get_running_loop().create_task(self._fetch_due_records())
+            self._fetching = asyncio.create_task(self._fetch_due_records())  # noqa: TID251
             self._fetching.add_done_callback(self._on_task_done)
         return deliveries
 

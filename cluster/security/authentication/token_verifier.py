@@ -70,7 +70,7 @@ class TokenVerifier:
             if self._clock.now_s() < self._next_read_s:
                 return True
             # No task group: the read outlives a login that gives up. It ends by its own timeout.
-            self._reading = asyncio.get_running_loop().create_task(self._read_keys())
+            self._reading = asyncio.create_task(self._read_keys())  # noqa: TID251
         done, _ = await wait_for_futures([self._reading], timeout_s=limit_s)
         for reading in done:
             reading.result()

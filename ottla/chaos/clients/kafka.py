@@ -107,7 +107,7 @@ class KafkaWorkloadConsumer:
 
     async def disconnect(self) -> None:
         # No task group: the consumer must close even if this task is cancelled, and then its error no longer matters.
-        closing = asyncio.get_running_loop().create_task(in_thread(self._thread, self._consumer.close))
+        closing = asyncio.create_task(in_thread(self._thread, self._consumer.close))  # noqa: TID251
         closing.add_done_callback(lambda task: task.cancelled() or task.exception())
         try:
             await shielded(closing)

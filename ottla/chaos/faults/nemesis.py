@@ -231,7 +231,7 @@ class Nemesis:
             failover=failover,
         )
         # A TaskGroup would cancel the fault half done. `_wait_for_active` awaits the task and raises its error.
-        self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
+        self._active.append(asyncio.create_task(self._inject(fault, injection)))  # noqa: TID251
 
     def _warn_of_dedicated_controller(self) -> None:
         if not self._has_warned:

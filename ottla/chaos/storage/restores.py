@@ -142,7 +142,7 @@ class RestoreCheck:
         points = self._rng.sample(complete, min(len(complete), self._source.cluster.options.restores))
         for number, point in enumerate(points, self._rng.randrange(2)):
             # The task is awaited at once. It only provides a context in which clients connect to the new cluster.
-            await asyncio.get_running_loop().create_task(self._check_restore(point, 3 if number % 2 else 1))
+            await asyncio.create_task(self._check_restore(point, 3 if number % 2 else 1))  # noqa: TID251
 
     def _wall_ms(self, time: float) -> float:
         """Convert a time of the history."""

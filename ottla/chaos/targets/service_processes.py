@@ -70,7 +70,7 @@ class ServiceProcesses:
             start_new_session=True,
         )
         # The task must outlive the cancellation of the test, because a full pipe would block a graceful stop.
-        self._instances[name] = _Instance(process, asyncio.get_running_loop().create_task(self._log(name, process)))
+        self._instances[name] = _Instance(process, asyncio.create_task(self._log(name, process)))  # noqa: TID251
 
     async def _log(self, name: str, process: asyncio.subprocess.Process) -> None:
         assert process.stdout is not None

@@ -37,7 +37,7 @@ class Reloader:
         while True:
             # This task is awaited below. A TaskGroup would wrap the watcher's errors, and cancel the pool without
             # stopping its processes.
-            serving = asyncio.get_running_loop().create_task(self._pool.run())
+            serving = asyncio.create_task(self._pool.run())  # noqa: TID251
             changes = await anext(self._changes, None)
             self._pool.stop()
             ended = await serving

@@ -80,7 +80,7 @@ class WorkerProcess:
         if self._report_request is None or self._report_request.done():
             # The request outlives this call if the process is blocked, so no TaskGroup here can own it. Later calls
             # wait for it, and it ends with the connection.
-            self._report_request = loop.create_task(self._request_report())
+            self._report_request = asyncio.create_task(self._request_report())  # noqa: TID251
             self._requested_s = loop.time()
         await wait_for_futures([self._report_request], timeout_s=RESPONSE_S)
         if self._report_request.done():

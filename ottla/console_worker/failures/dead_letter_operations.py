@@ -152,7 +152,7 @@ class DeadLetterOperations:
             counts: list[int] = []
             decide = dead_letters.redrive if is_redrive else dead_letters.discard
             # A generator must not yield inside a TaskGroup. The `finally` below cancels and awaits this task.
-            work = asyncio.get_running_loop().create_task(decide(chosen, counts.append))
+            work = asyncio.create_task(decide(chosen, counts.append))  # noqa: TID251
             try:
                 while not work.done():
                     yield DecisionProgress(sum(counts), len(chosen))

@@ -84,7 +84,7 @@ class SimKafkaConsumer:
 
     def _start_fetch(self, partition: int) -> None:
         # A consumer has no TaskGroup. `poll_values` takes the result, and `own_partitions` cancels the task.
-        self._fetches[partition] = asyncio.get_running_loop().create_task(self._fetch_or_fail(partition))
+        self._fetches[partition] = asyncio.create_task(self._fetch_or_fail(partition))  # noqa: TID251
 
     async def _fetch_or_fail(self, partition: int) -> list[Polled] | ClientError:
         try:
