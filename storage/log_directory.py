@@ -16,7 +16,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from itertools import count
+from itertools import batched, count
 from typing import NamedTuple
 
 import msgspec
@@ -174,8 +174,7 @@ class LogDirectory:
         self.recovery.remaining_logs = len(folders)
         # This needs a thread, because after a crash everything since the last checkpoint is read. Changing threads
         # costs more than opening a small log, so each job opens many.
-        for first in range(0, len(folders), LOGS_PER_JOB):
-            group = folders[first : first + LOGS_PER_JOB]
+        for group in batched(folders, LOGS_PER_JOB, strict=False):
             await self.disk.work(partial(self._open_logs, group, config_for, high_watermarks or {}))
         await self._flush(list(self.logs.values()))
         unchanged = self._log_ends().items() & self.clean_stop.ends.items()

@@ -5,6 +5,7 @@ Long work of a node yields through `YieldBudget`: by time in production, and by 
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
+from itertools import batched
 from typing import Any
 
 from ottla.common.clock import real_time
@@ -70,11 +71,10 @@ async def group_in_pieces[T, U](
 
 async def sort_in_pieces(items: Iterable[str]) -> Iterator[str]:
     """Sort the items in pieces: sorted runs are merged lazily, since the caller may not need all items."""
-    unsorted = list(items)
     yield_budget = YieldBudget()
     runs = []
-    for first in range(0, len(unsorted), SORTED_PER_STEP):
-        runs.append(sorted(unsorted[first : first + SORTED_PER_STEP]))
+    for run in batched(list(items), SORTED_PER_STEP, strict=False):
+        runs.append(sorted(run))
         await yield_budget.pause()
     return merge(*runs)
 

@@ -18,7 +18,7 @@ controller drops a comparison if the partition or one of the processes has chang
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from itertools import pairwise
+from itertools import batched, pairwise
 from uuid import UUID
 
 from msgspec import Struct
@@ -217,8 +217,7 @@ class LeaderlessWatch:
     ) -> AsyncIterator[_Comparisons]:
         """Yield the answers of the live replicas, for as many partitions at a time as one log entry changes."""
         responsive = _live_brokers(image)
-        for first in range(0, len(partitions), MAX_PARTITIONS_PER_STEP):
-            batch = partitions[first : first + MAX_PARTITIONS_PER_STEP]
+        for batch in batched(partitions, MAX_PARTITIONS_PER_STEP, strict=False):
             asked = responsive.intersection(replica for partition in batch for replica in partition.replicas)
             replies = await self._get_log_ends(image, batch, asked)
             # A silent node costs one timeout, not one for each batch.

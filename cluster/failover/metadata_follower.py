@@ -26,7 +26,7 @@ import asyncio
 import logging
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import islice
+from itertools import batched, islice
 from typing import NamedTuple
 
 from ottla.cluster.failover.local_changes import LocalChanges, LocalReplica, local_changes, unassigned_logs
@@ -280,8 +280,7 @@ class MetadataFollower:
         missing = tuple(identity for identity, replica in self._missing.items() if replica.offset <= applied)
         begun = []
         since_ms = min((replica.since_ms for replica in self._missing.values()), default=0)
-        for first in range(0, len(missing), MAX_PARTITIONS_PER_STEP):
-            batch = missing[first : first + MAX_PARTITIONS_PER_STEP]
+        for batch in batched(missing, MAX_PARTITIONS_PER_STEP, strict=False):
             begun += await self._create_logs(batch, saved)
             self.pending_logs.end_pending(batch)
         self._log_leaderships(begun, self._now_ms() - since_ms)

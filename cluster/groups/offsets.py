@@ -6,6 +6,7 @@ Only offsets that are committed in the log can be read, so a failover never reve
 
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
+from itertools import batched
 from typing import NamedTuple
 from uuid import UUID
 
@@ -173,10 +174,10 @@ class CommittedOffsets:
         checked = 0
         for group in dict.fromkeys([*self._groups, *self._pending]):
             partitions = list(self.partitions(group))
-            for first in range(0, len(partitions), OFFSETS_PER_STEP):
+            for part in batched(partitions, OFFSETS_PER_STEP, strict=False):
                 with_id, tombstones = {}, []
                 known, unstable = self.of(group), self.unstable(group)
-                for partition in (part := partitions[first : first + OFFSETS_PER_STEP]):
+                for partition in part:
                     topic_id = topic_id_of(partition.topic)
                     if partition in unstable:
                         # Offsets without an id belong to the present topic, unless that may be a new one.

@@ -11,6 +11,7 @@ longer take effect (kraft.metadata.isr_changes explains what an answer proves).
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping
+from itertools import batched
 from typing import NamedTuple, Protocol
 
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
@@ -165,9 +166,9 @@ class IsrProposals:
             )
             for identity, registration in led.items()
         ]
-        for first in range(0, len(proposals), MAX_BATCH):
+        for batch in batched(proposals, MAX_BATCH, strict=False):
             try:
-                answers = await self._controller.propose(proposals[first : first + MAX_BATCH])
+                answers = await self._controller.propose(list(batch))
             except OttlaError as error:
                 log.info("the controller did not replace a leader", reason=str(error))
                 return

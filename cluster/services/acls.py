@@ -1,6 +1,7 @@
 """Describes, creates and deletes ACLs, and explains what they allow. All listeners use it."""
 
 from collections.abc import Iterable, Sequence
+from itertools import batched
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.security.authorization.acl_rules import AccessQuestion
@@ -79,7 +80,7 @@ class AclService:
 
 def _parts(acls: Iterable[Acl], first: Permission) -> list[tuple[Acl, ...]]:
     ordered = sorted(acls, key=lambda acl: acl.entry.permission is not first)
-    return [tuple(ordered[start : start + ACLS_PER_REQUEST]) for start in range(0, len(ordered), ACLS_PER_REQUEST)]
+    return list(batched(ordered, ACLS_PER_REQUEST, strict=False))
 
 
 async def _matching(acls: Acls, filters: Sequence[AclFields]) -> list[list[Acl]]:

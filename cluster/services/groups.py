@@ -6,6 +6,7 @@ Requests and responses are those of the Kafka protocol, because the state of a g
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
+from itertools import batched
 from typing import NamedTuple, NoReturn, Protocol
 from uuid import UUID
 
@@ -168,9 +169,8 @@ class GroupService:
             return await self._leave(caller, request)
         members: list[MemberResponse] = []
         yield_budget = YieldBudget()
-        for first in range(0, len(request.members), ITEMS_PER_STEP):
+        for part in batched(request.members, ITEMS_PER_STEP, strict=False):
             await yield_budget.pause()
-            part = request.members[first : first + ITEMS_PER_STEP]
             response = await self._leave(caller, LeaveGroupRequest(group_id=request.group_id, members=part))
             members += response.members
         return LeaveGroupResponse(members=tuple(members))
@@ -479,9 +479,8 @@ class GroupService:
         deletable = [partition for partition, error in errors.items() if error is None]
         if group_id in self._metadata.image.group_controls:
             await self._end_purge(group_id, deletable)
-        for first in range(0, len(deletable), ITEMS_PER_STEP):
+        for part in batched(deletable, ITEMS_PER_STEP, strict=False):
             await yield_budget.pause()
-            part = deletable[first : first + ITEMS_PER_STEP]
             names = ", ".join(f"{topic}-{partition}" for topic, partition in part)
             with self.audit.changing(AuditKind.OFFSETS_DELETED, caller, group_id, names):
                 await shard.call(DeleteOffsets(group_id, part))

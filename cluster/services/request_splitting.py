@@ -4,6 +4,7 @@ The controller accepts or refuses each item separately anyway, and other request
 """
 
 from collections.abc import Sequence
+from itertools import batched
 from typing import Any
 
 from msgspec import structs
@@ -44,10 +45,7 @@ def split_request(request: ControllerRequest) -> list[ControllerRequest]:
     items: Sequence[Any] = getattr(request, field, ())
     if len(items) <= ITEMS_PER_REQUEST:
         return [request]
-    return [
-        structs.replace(request, **{field: items[first : first + ITEMS_PER_REQUEST]})
-        for first in range(0, len(items), ITEMS_PER_REQUEST)
-    ]
+    return [structs.replace(request, **{field: part}) for part in batched(items, ITEMS_PER_REQUEST, strict=False)]
 
 
 def merge_replies(request: ControllerRequest, replies: Sequence[Reply]) -> Reply:

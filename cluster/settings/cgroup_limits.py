@@ -45,7 +45,7 @@ def read_shares(config: NodeConfig) -> MemoryShares:
 
 def core_limit(own: Path = OWN, root: Path = ROOT) -> float:
     """Return how many cores this process can use, by its affinity and its quotas."""
-    cores: float = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    cores: float = os.process_cpu_count() or 1
     for group in _groups("cpu", own, root):
         match _numbers(group, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"):
             case [quota, period]:

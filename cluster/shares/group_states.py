@@ -8,6 +8,7 @@ import asyncio
 import random
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from itertools import batched
 from uuid import UUID
 from weakref import WeakValueDictionary
 
@@ -190,8 +191,8 @@ class GroupStates:
                 results[key] = error
 
         ordered = list(keys)
-        for first in range(0, len(ordered), PARTITIONS_PER_STEP):
-            await asyncio.gather(*map(load, ordered[first : first + PARTITIONS_PER_STEP]))
+        for part in batched(ordered, PARTITIONS_PER_STEP, strict=False):
+            await asyncio.gather(*map(load, part))
 
 
 def keys_of(group_id: str, partitions: SharePartitions) -> list[SharePartitionKey]:

@@ -7,6 +7,7 @@ hangs if no coordinator has its partition, and the partition shows it unchanged 
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -194,9 +195,9 @@ class OpenTransactionService:
         """Add what the coordinators know. With `needs_all`, raise an error if a silent one may know more."""
         transactions = {transaction.key: transaction for transaction in observed if transaction is not None}
         keys, allows = list(transactions), self._authorizer.allows
-        for start in range(0, len(keys), LOOKUPS_MAX):
-            ids, error = await self._find_ids(keys[start : start + LOOKUPS_MAX])
-            async for key in in_slices(keys[start : start + LOOKUPS_MAX]):
+        for part in batched(keys, LOOKUPS_MAX, strict=False):
+            ids, error = await self._find_ids(part)
+            async for key in in_slices(part):
                 name, age_ms = ids.get(key, ("", transactions[key].age_ms))
                 if needs_all and not name and error is not None:
                     raise error

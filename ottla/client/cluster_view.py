@@ -6,6 +6,7 @@ import random
 import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import batched
 
 import grpc
 import grpc.aio
@@ -202,8 +203,8 @@ class ClusterView:
         self._refreshing = done
         try:
             names = sorted({*self.topics, *topics}) or [""]
-            for first in range(0, len(names), MAX_TOPICS_PER_REQUEST):
-                self._apply_metadata(await self._metadata_of(names[first : first + MAX_TOPICS_PER_REQUEST]))
+            for part in batched(names, MAX_TOPICS_PER_REQUEST, strict=False):
+                self._apply_metadata(await self._metadata_of(part))
         finally:
             done.set_result(None)
 

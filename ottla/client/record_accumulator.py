@@ -3,7 +3,6 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
-from functools import cached_property
 
 from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery
@@ -73,10 +72,6 @@ class RecordAccumulator:
         self._sticky = StickyPartitioner(self._sender, rng)
         self.values = ValueStore(view.config)
         """Internal: where large values are stored."""
-
-    @cached_property
-    def _loop(self) -> asyncio.AbstractEventLoop:
-        return asyncio.get_running_loop()
 
     def largest_value(self, topic: str) -> int:
         """Internal: return the size in bytes that an uncompressed value of a known topic can have."""
@@ -196,7 +191,7 @@ class RecordAccumulator:
         queue = self._sender.queue(topic, partition)
         was_empty = not queue.waiting
         delivery, added_bytes, full = queue.append(
-            self._loop.time(),
+            asyncio.get_running_loop().time(),
             limit if 0 < limit < self._batch_size else self._batch_size,
             size,
             timestamp_ms if timestamp_ms is not None else wall_ms(),

@@ -1,9 +1,6 @@
 """Lists of callbacks that run when something happens."""
 
 from collections.abc import Callable
-from typing import TypeVarTuple
-
-Details = TypeVarTuple("Details")
 
 
 class Callbacks[*Details]:

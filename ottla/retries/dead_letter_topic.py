@@ -1,6 +1,7 @@
 """The topic of a group's dead letters."""
 
 from collections.abc import Awaitable, Iterable, Sequence
+from itertools import batched
 from typing import NamedTuple
 
 from ottla.records.record import Record
@@ -71,8 +72,8 @@ class DeadLetterTopic:
         A checkpoint needs a decision that fits into one record.
         """
         assert not checkpoint or len(about) <= ABOUT_MAX
-        for start in range(0, len(about), ABOUT_MAX):
-            headers = decision_headers(verdict, about[start : start + ABOUT_MAX])
+        for part in batched(about, ABOUT_MAX, strict=False):
+            headers = decision_headers(verdict, part)
             headers += [(CHECKPOINT, checkpoint.encode())] if checkpoint else []
             stored = await self._logs.send(self.topic, 0, NewRecord(None, None, headers))
             await stored

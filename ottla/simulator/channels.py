@@ -76,9 +76,9 @@ class SimChannels:
         link was cut. Messages on newer connections may arrive earlier.
         """
         network = self._cluster.network
-        began_s = network.loop.time()
+        began_s = asyncio.get_running_loop().time()
         await network.travel(source, target, size)
-        waited_s = network.loop.time() - began_s
+        waited_s = asyncio.get_running_loop().time() - began_s
         if waited_s > RETRANSMIT_AFTER_S:
             await asyncio.sleep(self._rng.uniform(0, waited_s))
 

@@ -10,7 +10,6 @@ import random
 from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from contextvars import copy_context
-from functools import cached_property
 from math import inf
 from typing import Any
 
@@ -55,11 +54,6 @@ class SimNetwork:
         """How long the name lookups of some nodes take. With None, nodes that start make no lookups at all."""
         self._trace = hashlib.sha256()
 
-    @cached_property
-    def loop(self) -> asyncio.AbstractEventLoop:
-        """The running loop."""
-        return asyncio.get_running_loop()
-
     @property
     def trace(self) -> str:
         """Return the digest of everything so far."""
@@ -67,7 +61,7 @@ class SimNetwork:
 
     def note(self, what: str) -> None:
         """Add an event to the trace."""
-        self._trace.update(f"{self.loop.time():.9f} {what}\n".encode())
+        self._trace.update(f"{asyncio.get_running_loop().time():.9f} {what}\n".encode())
 
     def extra_delay_s(self, method: str) -> float:
         """Decide how much longer than other messages a request takes."""

@@ -2,13 +2,15 @@
 
 from collections.abc import Callable
 
-from ottla.common.callbacks import Callbacks, Details
+from ottla.common.callbacks import Callbacks
 from ottla.common.node_log import get_logger
 
 log = get_logger("console")
 
 
-def attach_guarded(callbacks: Callbacks[*Details], note: Callable[[*Details], None]) -> Callable[[*Details], None]:
+def attach_guarded[*Details](
+    callbacks: Callbacks[*Details], note: Callable[[*Details], None]
+) -> Callable[[*Details], None]:
     """Add a callback that is removed when it fails. Returns it, for `discard`."""
 
     def guarded(*details: *Details) -> None:

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import batched
 from weakref import WeakValueDictionary
 
 from ottla.cluster.messaging.log_access.dependencies import ReadDependencies, Supervisor
@@ -145,9 +146,8 @@ class ReadService:
                 if not error.retriable:
                     raise
 
-        for first in range(0, len(partitions), CALLBACKS_PER_ROUND):
+        for indexes in batched(partitions, CALLBACKS_PER_ROUND, strict=False):
             await self.steps.acquire()
-            indexes = partitions[first : first + CALLBACKS_PER_ROUND]
             await run_to_their_ends(map(try_partition, indexes))
             if failed := [index for index in indexes if index not in starts]:
                 return failed[0]

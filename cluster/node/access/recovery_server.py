@@ -4,6 +4,7 @@ import asyncio
 import socket
 from contextlib import closing, suppress
 from functools import partial
+from itertools import batched
 from pathlib import Path
 
 import msgspec
@@ -124,8 +125,8 @@ class RecoveryServer:
         allow = Acl(cluster, AclEntry(principal, WILDCARD, Operation.ALTER, Permission.ALLOW))
         await self._admin.change(OPERATOR, CreateAcls(acls=(allow,)), CHANGE_S)
         denying = acls_that_lock_out(self._admin.image.acls, principal)
-        for start in range(0, len(denying), ACLS_PER_REQUEST):
-            await self._admin.change(OPERATOR, DeleteAcls(acls=denying[start : start + ACLS_PER_REQUEST]), CHANGE_S)
+        for part in batched(denying, ACLS_PER_REQUEST, strict=False):
+            await self._admin.change(OPERATOR, DeleteAcls(acls=part), CHANGE_S)
         return RecoveryResult((str(allow),), tuple(map(str, denying)))
 
 

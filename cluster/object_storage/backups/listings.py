@@ -12,7 +12,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Sequence
 from functools import partial
-from itertools import islice
+from itertools import batched
 from math import inf
 from typing import NamedTuple
 
@@ -103,15 +103,13 @@ class Listings:
         """Check the objects that a restore point has beyond the previous one. Returns whether it needs lost ones."""
         needed, known = await self._needed_chains(url, [image]), await self._needed_chains(url, [previous])
         has_losses = await self._report_noted(url, needed)
-        parts = iter(
-            [
-                (replace(chain, start_offset=offsets.start, end_offset=offsets.stop), identities)
-                async for folder, chains in in_slices(needed.items())
-                for chain, identities in chains.items()
-                for offsets in without(chain.offsets, (other.offsets for other in known.get(folder, ())))
-            ]
-        )
-        while group := list(islice(parts, LOOKUPS_MAX)):
+        parts = [
+            (replace(chain, start_offset=offsets.start, end_offset=offsets.stop), identities)
+            async for folder, chains in in_slices(needed.items())
+            for chain, identities in chains.items()
+            for offsets in without(chain.offsets, (other.offsets for other in known.get(folder, ())))
+        ]
+        for group in batched(parts, LOOKUPS_MAX, strict=False):
             results = await asyncio.gather(*(result_or_error(self._look_up(chain)) for chain, _ in group))
             for (chain, identities), losses in zip(group, results, strict=True):
                 if isinstance(losses, OttlaError):

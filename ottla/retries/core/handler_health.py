@@ -41,8 +41,7 @@ class HandlerHealth:
     def on_success(self, began_ms: int) -> None:
         """Record that a call has returned that began at this time. This ends an outage."""
         self.successes += 1
-        if began_ms > self._success_ms:  # This runs for each record, and `max` is slower.
-            self._success_ms = began_ms
+        self._success_ms = max(self._success_ms, began_ms)
         if self._failing:
             self._failing.clear()
             self._update_outage()

@@ -75,5 +75,5 @@ def test_the_nodes_of_a_host_share_its_memory(monkeypatch: pytest.MonkeyPatch) -
 def test_the_cores_are_limited_by_quotas_and_affinity(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: str, groups: dict[str, object], cores: float
 ) -> None:
-    monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16), raising=False)
+    monkeypatch.setattr("os.process_cpu_count", lambda: 16)
     assert core_limit(*_written(tmp_path, own, groups)) == cores
