@@ -128,11 +128,11 @@ wire: setup      ## generate ottla/wire/messages from Kafka's schemas
 	$(BIN)/python -m ottla.wire.generate
 
 docs: setup      ## generate what documents take from code: configuration, requests, messages
-	@$(BIN)/python -m docs.generate
+	@$(BIN)/python -m docgen.generate
 
 site: setup      ## the documentation site, in build/site/html; fails on a broken link
 	$(call install_step,$(INSTALL) --group site)
-	@$(BIN)/python -m docs.build_site
+	@$(BIN)/python -m docgen.build_site
 
 screenshots: setup  ## the pictures of docs/operations/console.md; needs Chromium, pngquant and an idle machine
 	$(BIN)/python -m tests.integration.console.screenshots

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from docs.transcripts import BLOCK, SCENARIOS, TARGET, transcript, transcripts_page
+from docgen.transcripts import BLOCK, SCENARIOS, TARGET, transcript, transcripts_page
 
 
 def shown(name: str) -> str:

@@ -10,8 +10,8 @@ import pytest
 import typer.main
 from typer.testing import CliRunner
 
-from docs import tour
-from docs.generate import PAGES
+from docgen import tour
+from docgen.generate import PAGES
 from ottla.cli.main.program import app
 from tests.support.tracked import ROOT, tracked
 

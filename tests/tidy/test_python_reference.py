@@ -4,7 +4,7 @@ from importlib import import_module
 
 import pytest
 
-from docs import python_api
+from docgen import python_api
 from ottla.app.handlers import call_scopes
 
 
@@ -14,4 +14,4 @@ def test_every_public_name_is_in_the_reference(module, monkeypatch):
     for scope in ("in_thread", "in_task", "on_stop"):
         monkeypatch.setattr(call_scopes, scope, None)
     public = {f"{module}.{name}" for name in import_module(module).__all__}
-    assert public - set(python_api.names()) == set(), "add them to docs/python_api.py"
+    assert public - set(python_api.names()) == set(), "add them to docgen/python_api.py"

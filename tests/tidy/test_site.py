@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from docs.build_site import ROOT, SETTINGS, copy_sources
+from docgen.build_site import ROOT, SETTINGS, copy_sources
 
 
 def test_every_page_is_in_the_navigation() -> None:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from docs.limits import most_bytes, shares_of
+from docgen.limits import most_bytes, shares_of
 from ottla.cluster.listeners.grpc.table import LARGE
 from ottla.cluster.listeners.kafka.server import KafkaLimits
 from ottla.cluster.settings.memory_shares import MIB

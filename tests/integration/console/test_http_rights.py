@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message_factory import GetMessageClass
 
-from docs.openapi import NODE, WORKER, routes_in
+from docgen.openapi import NODE, WORKER, routes_in
 from ottla.client.security.acl_roles import CLUSTER_NAME, GROUP, TOPIC, allowing_acls
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.kraft.metadata.acls import ResourceKind

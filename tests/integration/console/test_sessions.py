@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import expect
 
-from docs.openapi import NODE, WORKER, routes_in
+from docgen.openapi import NODE, WORKER, routes_in
 from ottla.test_cluster.waiting import ConditionWait
 from ottla.v1 import admin_pb2 as pb
 from tests.integration.console.route_samples import sample_request

@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
-from docs.tables import table, with_table
+from docgen.tables import table, with_table
 from ottla.cluster.host.layout import node_configs
 from ottla.cluster.settings.endpoints import listeners
 from ottla.cluster.settings.node_config import NodeConfig
 
-TARGET = Path(__file__).parent / "operations/hosts.md"
+TARGET = Path(__file__).parents[1] / "docs/operations/hosts.md"
 
 
 def page() -> str:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-from docs.tables import table
+from docgen.tables import table
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport
 from ottla.app.monitoring.metrics_text import metrics_text
@@ -16,7 +16,7 @@ from ottla.cluster.metrics.node_snapshot import BackupFacts
 from ottla.common.prometheus import Family
 from tests.support.metrics import facts
 
-TARGET = Path(__file__).parent / "reference/metrics.md"
+TARGET = Path(__file__).parents[1] / "docs/reference/metrics.md"
 RULES = Path(__file__).parents[1] / "deploy/monitoring/alerts.yml"
 PAGE = """\
 # Alerts and metrics

@@ -3,12 +3,12 @@
 import re
 from pathlib import Path
 
-from docs.tables import table, with_table
+from docgen.tables import table, with_table
 from ottla.cluster.limits.shared_limit import RESERVE_DIVISOR
 from ottla.cluster.settings.endpoints import parse_endpoints
 from ottla.cluster.settings.memory_shares import MIB, QUEUES_PER_LISTENER, MemoryShares, divide_memory
 
-TARGET = Path(__file__).parent / "reference/limits.md"
+TARGET = Path(__file__).parents[1] / "docs/reference/limits.md"
 (LISTENERS,) = re.findall(r"OTTLA_LISTENERS: (\S+)", (TARGET.parents[2] / "docker-compose.yml").read_text("utf-8"))
 ENDPOINTS = parse_endpoints("listeners", LISTENERS).values()
 NODES = 5

@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-TARGET = Path(__file__).parent / "reference/python.md"
+TARGET = Path(__file__).parents[1] / "docs/reference/python.md"
 
 HEAD = """\
 # Python reference

@@ -39,7 +39,7 @@ from ottla.simulator.cluster import FOUNDING_S, SimCluster, until
 from ottla.simulator.loop import simulate
 from ottla.simulator.network import SimPeerNetwork
 
-TARGET = Path(__file__).parent / "reference/transcripts.md"
+TARGET = Path(__file__).parents[1] / "docs/reference/transcripts.md"
 BLOCK = re.compile(
     r'(?P<head><!-- (?P<name>[\w ]+) from "(?P<first>[^"]+)" -->\n\n```text\n)(?P<lines>.*?)```', re.DOTALL
 )

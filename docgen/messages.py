@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 PROTO = Path(__file__).parents[1] / "proto" / "ottla" / "v1" / "messaging.proto"
-TARGET = Path(__file__).parent / "reference/messaging.md"
+TARGET = Path(__file__).parents[1] / "docs/reference/messaging.md"
 
 HEAD = """\
 # MessagingService reference

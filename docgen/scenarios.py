@@ -10,13 +10,13 @@ from pathlib import Path
 import msgspec
 from msgspec import inspect as types
 
-from docs.tables import table
+from docgen.tables import table
 from ottla.chaos import scenario
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.support import target_types
 
-TARGET = Path(__file__).parent / "reference/scenarios.md"
+TARGET = Path(__file__).parents[1] / "docs/reference/scenarios.md"
 HEAD = """\
 # Chaos scenarios
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from docs import host_nodes, limits, messages, metrics, openapi, python_api, scenarios, tour, transcripts
+from docgen import host_nodes, limits, messages, metrics, openapi, python_api, scenarios, tour, transcripts
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.node_config import NOT_KEYS, NodeConfig
 from ottla.cluster.settings.sources import environment_name
@@ -26,9 +26,9 @@ from ottla.kraft.metadata.kafka_settings import IGNORED, OTHER_SPELLINGS, REFUSE
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED
 
-TARGET = Path(__file__).parent / "reference/configuration.md"
-KAFKA = Path(__file__).parent / "reference/kafka-apis.md"
-RIGHTS = Path(__file__).parent / "reference/required-rights.md"
+TARGET = Path(__file__).parents[1] / "docs/reference/configuration.md"
+KAFKA = Path(__file__).parents[1] / "docs/reference/kafka-apis.md"
+RIGHTS = Path(__file__).parents[1] / "docs/reference/required-rights.md"
 RIGHTS_BEGIN = "<!-- rights table -->"
 TABLE_BEGIN, TABLE_END = "<!-- api table -->", "<!-- end of the table -->"
 
