@@ -127,6 +127,8 @@ class ErrorCode(IntEnum):
     KEY_CONFLICT = 1000
     CURSOR_TOO_OLD = 1001
     REQUEST_ID_REQUIRED = 1002
+    KEY_MAY_BE_ELSEWHERE = 1003
+    KEY_INDEX_FULL = 1004
 
 
 PUSHBACK_KEY = "grpc-retry-pushback-ms"

@@ -133,6 +133,8 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     ERROR_CODE_KEY_CONFLICT: _ErrorCode.ValueType  # 1000
     ERROR_CODE_CURSOR_TOO_OLD: _ErrorCode.ValueType  # 1001
     ERROR_CODE_REQUEST_ID_REQUIRED: _ErrorCode.ValueType  # 1002
+    ERROR_CODE_KEY_MAY_BE_ELSEWHERE: _ErrorCode.ValueType  # 1003
+    ERROR_CODE_KEY_INDEX_FULL: _ErrorCode.ValueType  # 1004
 
 class ErrorCode(_ErrorCode, metaclass=_ErrorCodeEnumTypeWrapper):
     """Kafka's error codes, with their names. Those from 1000 on are Ottla's own."""
@@ -247,6 +249,8 @@ ERROR_CODE_SHARE_SESSION_LIMIT_REACHED: ErrorCode.ValueType  # 133
 ERROR_CODE_KEY_CONFLICT: ErrorCode.ValueType  # 1000
 ERROR_CODE_CURSOR_TOO_OLD: ErrorCode.ValueType  # 1001
 ERROR_CODE_REQUEST_ID_REQUIRED: ErrorCode.ValueType  # 1002
+ERROR_CODE_KEY_MAY_BE_ELSEWHERE: ErrorCode.ValueType  # 1003
+ERROR_CODE_KEY_INDEX_FULL: ErrorCode.ValueType  # 1004
 Global___ErrorCode: _TypeAlias = ErrorCode  # noqa: Y015
 
 @_typing.final

@@ -283,8 +283,9 @@ class PublishConditionalRequest(_message.Message):
     PUBLISH_FIELD_NUMBER: _builtins.int
     CURSOR_FIELD_NUMBER: _builtins.int
     cursor: _builtins.str
-    """The cursor of the last response of Read that your decision has taken into account. If that read had keys, they must
-    include those of all records, and it must not have begun with tail. Otherwise the call fails with INVALID_ARGUMENT.
+    """The cursor of Get for the records' key, or of the last response of Read that your decision has taken into account.
+    If that read had keys, they must include those of all records, and it must not have begun with tail. Otherwise the
+    call fails with INVALID_ARGUMENT.
     """
     @_builtins.property
     def publish(self) -> Global___PublishRequest:
@@ -325,6 +326,165 @@ class PublishConditionalResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PublishConditionalResponse: _TypeAlias = PublishConditionalResponse  # noqa: Y015
+
+@_typing.final
+class PublishAtomicConditionalRequest(_message.Message):
+    """Consumers of these partitions, and Get for these keys, wait until the transaction has ended. If the node that writes
+    it dies, a repeat at another node completes it, and otherwise it is aborted after ten seconds. Its aborted records
+    count as a conflict, so a later repeat may get ABORTED. If the cursor is older than four minutes, a conflict is
+    reported as CURSOR_TOO_OLD, because it may be with the request's own, forgotten commit.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PUBLISH_FIELD_NUMBER: _builtins.int
+    CURSOR_FIELD_NUMBER: _builtins.int
+    OTHERS_FIELD_NUMBER: _builtins.int
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    cursor: _builtins.str
+    """As in PublishConditionalRequest."""
+    request_id: _builtins.str
+    """Required: a new UUID for each decision. If the request has committed, a repeat within five minutes, at any node,
+    gets the same answer.
+    """
+    @_builtins.property
+    def publish(self) -> Global___PublishRequest:
+        """The records whose keys must be unchanged, as in PublishConditionalRequest, but without a request id."""
+
+    @_builtins.property
+    def others(self) -> _containers.RepeatedCompositeFieldContainer[Global___PublishRequest]:
+        """What is published together with them, without a condition, and within the limits of PublishAtomicRequest. Each may
+        have delay_ms or deliver_at, but no request id.
+        """
+
+    def __init__(
+        self,
+        *,
+        publish: Global___PublishRequest | None = ...,
+        cursor: _builtins.str = ...,
+        others: _abc.Iterable[Global___PublishRequest] | None = ...,
+        request_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["publish", b"publish"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursor", b"cursor", "others", b"others", "publish", b"publish", "request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishAtomicConditionalRequest: _TypeAlias = PublishAtomicConditionalRequest  # noqa: Y015
+
+@_typing.final
+class PublishAtomicConditionalResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PUBLISHED_FIELD_NUMBER: _builtins.int
+    OTHERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def published(self) -> Global___PublishResponse: ...
+    @_builtins.property
+    def others(self) -> _containers.RepeatedCompositeFieldContainer[Global___PublishResponse]:
+        """One for each of the request's others, in order."""
+
+    def __init__(
+        self,
+        *,
+        published: Global___PublishResponse | None = ...,
+        others: _abc.Iterable[Global___PublishResponse] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["published", b"published"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["others", b"others", "published", b"published"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishAtomicConditionalResponse: _TypeAlias = PublishAtomicConditionalResponse  # noqa: Y015
+
+@_typing.final
+class GetRequest(_message.Message):
+    """The leader of a partition builds an index of its keys at the first Get, which waits for that. The index is dropped
+    after an hour without calls.
+
+    FAILED_PRECONDITION with the reason KEY_MAY_BE_ELSEWHERE means that no certain answer exists: the topic has gained
+    partitions, the partition has a live key that Publish would put into another, or the answer depends on records that
+    are only in the object store or cannot be decoded. The reason KEY_INDEX_FULL means that the leader has no memory for
+    the index. The message names the remedy.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    KEY_TEXT_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    TEXT_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    key: _builtins.bytes
+    key_text: _builtins.str
+    """An alternative to key, for text."""
+    partition: _builtins.int
+    """If absent, the partition that Publish chooses for the key. Set it if the key's writers choose another: the node
+    then looks only there, and does not ask whether the key may lie elsewhere.
+    """
+    text: _builtins.bool
+    """Use key_text and value_text in the record instead of bytes. Headers get value_text besides value."""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        key: _builtins.bytes | None = ...,
+        key_text: _builtins.str | None = ...,
+        partition: _builtins.int | None = ...,
+        text: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_key_text", b"_key_text", "_partition", b"_partition", "key", b"key", "key_text", b"key_text", "partition", b"partition"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_key_text", b"_key_text", "_partition", b"_partition", "key", b"key", "key_text", b"key_text", "partition", b"partition", "text", b"text", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
+    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    _WhichOneofReturnType__key_text: _TypeAlias = _typing.Literal["key_text"]  # noqa: Y015
+    _WhichOneofArgType__key_text: _TypeAlias = _typing.Literal["_key_text", b"_key_text"]  # noqa: Y015
+    _WhichOneofReturnType__partition: _TypeAlias = _typing.Literal["partition"]  # noqa: Y015
+    _WhichOneofArgType__partition: _TypeAlias = _typing.Literal["_partition", b"_partition"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key_text) -> _WhichOneofReturnType__key_text | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__partition) -> _WhichOneofReturnType__partition | None: ...
+
+Global___GetRequest: _TypeAlias = GetRequest  # noqa: Y015
+
+@_typing.final
+class GetResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECORD_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    CURSOR_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    cursor: _builtins.str
+    """For a conditional publish of this key, also if it has no record."""
+    @_builtins.property
+    def record(self) -> _log_pb2.Record:
+        """Absent if the key has no record, if its latest one is a tombstone, or if that was removed by retention. As in Read,
+        ttl_ms does not hide a record.
+        """
+
+    def __init__(
+        self,
+        *,
+        record: _log_pb2.Record | None = ...,
+        partition: _builtins.int = ...,
+        cursor: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursor", b"cursor", "partition", b"partition", "record", b"record"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetResponse: _TypeAlias = GetResponse  # noqa: Y015
 
 @_typing.final
 class StreamPublishRequest(_message.Message):

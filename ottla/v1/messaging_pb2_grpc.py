@@ -51,6 +51,16 @@ class MessagingServiceStub:
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalResponse.FromString,
                 _registered_method=True)
+        self.PublishAtomicConditional = channel.unary_unary(
+                '/ottla.v1.MessagingService/PublishAtomicConditional',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicConditionalRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicConditionalResponse.FromString,
+                _registered_method=True)
+        self.Get = channel.unary_unary(
+                '/ottla.v1.MessagingService/Get',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.GetRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.GetResponse.FromString,
+                _registered_method=True)
         self.StreamPublish = channel.stream_stream(
                 '/ottla.v1.MessagingService/StreamPublish',
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.StreamPublishRequest.SerializeToString,
@@ -126,6 +136,24 @@ class MessagingServiceServicer:
         request id and cursor is or will be stored: catch up with Read, decide again, and use a new request id.
         FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
         these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PublishAtomicConditional(self, request, context):
+        """PublishAtomic with one condition, and with delays: checks keys, changes them, and publishes the jobs and timers
+        that follow, all or nothing. After ABORTED, nothing of the request is visible, or will be: call Get, decide again,
+        and use a new request id. The other errors, and the rights for `publish`, are those of PublishConditional. It needs
+        metadata level 9.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Get(self, request, context):
+        """Returns the latest committed record of a key, and a cursor for changing it. It sees every write that was
+        acknowledged before the call, and waits while an open transaction has written the key. It needs metadata level 9.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -221,6 +249,16 @@ def add_MessagingServiceServicer_to_server(servicer, server):
                     servicer.PublishConditional,
                     request_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_messaging__pb2.PublishConditionalResponse.SerializeToString,
+            ),
+            'PublishAtomicConditional': grpc.unary_unary_rpc_method_handler(
+                    servicer.PublishAtomicConditional,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicConditionalRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicConditionalResponse.SerializeToString,
+            ),
+            'Get': grpc.unary_unary_rpc_method_handler(
+                    servicer.Get,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.GetRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.GetResponse.SerializeToString,
             ),
             'StreamPublish': grpc.stream_stream_rpc_method_handler(
                     servicer.StreamPublish,
@@ -351,6 +389,60 @@ class MessagingService:
             '/ottla.v1.MessagingService/PublishConditional',
             ottla_dot_v1_dot_messaging__pb2.PublishConditionalRequest.SerializeToString,
             ottla_dot_v1_dot_messaging__pb2.PublishConditionalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PublishAtomicConditional(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/PublishAtomicConditional',
+            ottla_dot_v1_dot_messaging__pb2.PublishAtomicConditionalRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.PublishAtomicConditionalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Get(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/Get',
+            ottla_dot_v1_dot_messaging__pb2.GetRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.GetResponse.FromString,
             options,
             channel_credentials,
             insecure,

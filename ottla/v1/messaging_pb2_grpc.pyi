@@ -51,6 +51,16 @@ class MessagingServiceStub:
     FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
     these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
     """
+    PublishAtomicConditional: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PublishAtomicConditionalRequest, _messaging_pb2.PublishAtomicConditionalResponse]
+    """PublishAtomic with one condition, and with delays: checks keys, changes them, and publishes the jobs and timers
+    that follow, all or nothing. After ABORTED, nothing of the request is visible, or will be: call Get, decide again,
+    and use a new request id. The other errors, and the rights for `publish`, are those of PublishConditional. It needs
+    metadata level 9.
+    """
+    Get: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.GetRequest, _messaging_pb2.GetResponse]
+    """Returns the latest committed record of a key, and a cursor for changing it. It sees every write that was
+    acknowledged before the call, and waits while an open transaction has written the key. It needs metadata level 9.
+    """
     StreamPublish: _grpc.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
     requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
@@ -108,6 +118,16 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     request id and cursor is or will be stored: catch up with Read, decide again, and use a new request id.
     FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
     these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
+    """
+    PublishAtomicConditional: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PublishAtomicConditionalRequest, _messaging_pb2.PublishAtomicConditionalResponse]  # type: ignore[assignment]
+    """PublishAtomic with one condition, and with delays: checks keys, changes them, and publishes the jobs and timers
+    that follow, all or nothing. After ABORTED, nothing of the request is visible, or will be: call Get, decide again,
+    and use a new request id. The other errors, and the rights for `publish`, are those of PublishConditional. It needs
+    metadata level 9.
+    """
+    Get: _aio.UnaryUnaryMultiCallable[_messaging_pb2.GetRequest, _messaging_pb2.GetResponse]  # type: ignore[assignment]
+    """Returns the latest committed record of a key, and a cursor for changing it. It sees every write that was
+    acknowledged before the call, and waits while an open transaction has written the key. It needs metadata level 9.
     """
     StreamPublish: _aio.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]  # type: ignore[assignment]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
@@ -181,6 +201,28 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request id and cursor is or will be stored: catch up with Read, decide again, and use a new request id.
         FAILED_PRECONDITION means that the cursor is too old for the check, and OUT_OF_RANGE the same as in Read. After
         these two, an earlier attempt may have been stored. The caller needs the rights to write and to read the topic.
+        """
+
+    @_abc_1.abstractmethod
+    def PublishAtomicConditional(
+        self,
+        request: _messaging_pb2.PublishAtomicConditionalRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.PublishAtomicConditionalResponse, _abc.Awaitable[_messaging_pb2.PublishAtomicConditionalResponse]]:
+        """PublishAtomic with one condition, and with delays: checks keys, changes them, and publishes the jobs and timers
+        that follow, all or nothing. After ABORTED, nothing of the request is visible, or will be: call Get, decide again,
+        and use a new request id. The other errors, and the rights for `publish`, are those of PublishConditional. It needs
+        metadata level 9.
+        """
+
+    @_abc_1.abstractmethod
+    def Get(
+        self,
+        request: _messaging_pb2.GetRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.GetResponse, _abc.Awaitable[_messaging_pb2.GetResponse]]:
+        """Returns the latest committed record of a key, and a cursor for changing it. It sees every write that was
+        acknowledged before the call, and waits while an open transaction has written the key. It needs metadata level 9.
         """
 
     @_abc_1.abstractmethod
