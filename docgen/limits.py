@@ -38,6 +38,7 @@ def most_bytes(limit: int) -> dict[str, float]:
         "unread bytes of other nodes": shares.peer_calls_bytes,
         "records that other nodes forward": (NODES - 1) * shares.forwarded_bytes,
         "records of gRPC and HTTP consumers": shares.consumer_records_bytes,
+        "indexes of keys for `Get`, 32 bytes a key": shares.key_indexes_bytes,
         "an idle node": IDLE_BYTES,
     }
 

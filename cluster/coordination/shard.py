@@ -154,14 +154,13 @@ class CoordinatorShard[MachineT: CoordinatorStateMachine[Any]]:
     def _load_record(self, producer_id: int, record: Record | Marker, now: Timestamps) -> None:
         if isinstance(record, Marker):
             self._transactional.end_transaction(record)
-        elif record.key is None:
-            return
-        elif producer_id >= 0 and record.value is not None:
-            self._transactional.read_pending(producer_id, record.key, record.value)
-        else:
+        elif record.key is not None:
             if self._offset_tracker is not None:
                 self._offset_tracker.next_at(record.offset)
-            self.machine.read(record.key, record.value, now)
+            if producer_id >= 0 and record.value is not None:
+                self._transactional.read_pending(producer_id, record.key, record.value)
+            else:
+                self.machine.read(record.key, record.value, now)
 
     @cached_property
     def _transactional(self) -> JoinsTransactions:

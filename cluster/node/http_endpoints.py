@@ -11,6 +11,7 @@ from ottla.cluster.limits.request_memory import RequestMemory
 from ottla.cluster.limits.send_budget import SendBudget
 from ottla.cluster.limits.shared_limit import SharedLimit
 from ottla.cluster.listeners.grpc.handlers.groups.controls import GrpcGroupControls
+from ottla.cluster.listeners.grpc.handlers.messaging.get import GrpcGet
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
@@ -120,16 +121,21 @@ class HttpEndpoints:
             RequestMemory(),
             broker.lease,
         )
-        atomic = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, self.counters.requests, broker.lease)
+        atomic = GrpcPublishAtomic(
+            broker.messaging.atomic_publish, broker.clock, self.counters.requests, broker.lease, broker.admin
+        )
         # Idle workers leave half of the calls to the others.
         waiting = SharedLimit(CALLS_MAX // 2)
         pull = GrpcPull(broker.messaging.pulls, broker.admin, broker.authorizer, self.counters.traffic, waiting)
         scheduled = GrpcScheduled(broker.messaging.schedules, publish)
+        get = GrpcGet(broker.messaging.gets, publish, self.counters.requests, self.counters.traffic)
         controls = GrpcGroupControls(broker.group_controls, broker.admin, broker.clock)
         calls = {
             "Publish": UnaryCall(publish.publish),
             "PublishAtomic": UnaryCall(atomic.publish),
             "PublishConditional": UnaryCall(GrpcPublishConditional(publish, broker.messaging.conditional).publish),
+            "PublishAtomicConditional": UnaryCall(atomic.publish_conditional),
+            "Get": UnaryCall(get.get),
             "Schedule": UnaryCall(scheduled.schedule),
             "CancelScheduled": UnaryCall(scheduled.cancel),
             "ListScheduled": UnaryCall(scheduled.list_page),

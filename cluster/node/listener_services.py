@@ -19,6 +19,7 @@ from ottla.cluster.listeners.grpc.handlers.log.partition_errors import Partition
 from ottla.cluster.listeners.grpc.handlers.log.produce import GrpcProduce
 from ottla.cluster.listeners.grpc.handlers.log.service import GrpcLog
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.get import GrpcGet
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
@@ -71,8 +72,9 @@ def grpc_services(
     )
     messaging = GrpcMessaging(
         publish,
-        GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests, broker.lease),
+        GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, requests, broker.lease, admin),
         GrpcPublishConditional(publish, broker.messaging.conditional),
+        GrpcGet(broker.messaging.gets, publish, requests, traffic),
         GrpcPull(broker.messaging.pulls, admin, authorizer, traffic, streams.waiting_pulls),
         GrpcConsume(broker.messaging.deliveries, admin, authorizer, traffic, unsent),
         GrpcRead(broker.messaging.reads, admin, authorizer, broker.quotas, traffic),

@@ -4,6 +4,7 @@ from ottla.cluster.clocks.cluster_clock import EarliestClock
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.limits.join_limiter import JoinLimiter
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.messaging.atomic.atomic_publish import AtomicPublishService
 from ottla.cluster.messaging.conditional.conditional_leader import ConditionalLeader
 from ottla.cluster.messaging.conditional.conditional_service import ConditionalPublishService
 from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
@@ -23,8 +24,10 @@ from ottla.cluster.messaging.delays.delay_service import DelayService
 from ottla.cluster.messaging.delays.delivery_rules import DeliveryRules
 from ottla.cluster.messaging.delays.schedule_leader import ScheduleLeader
 from ottla.cluster.messaging.delays.schedule_service import ScheduleService
+from ottla.cluster.messaging.keys.get_leader import GetLeader
+from ottla.cluster.messaging.keys.get_service import GetService
+from ottla.cluster.messaging.keys.node_indexes import NodeIndexes
 from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
-from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.reading.read_service import ReadService
@@ -33,6 +36,7 @@ from ottla.cluster.node.transaction_services import TransactionServices
 from ottla.cluster.settings.cgroup_limits import read_shares
 from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.node_log import get_logger
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 
 
 class MessagingServices:
@@ -42,19 +46,27 @@ class MessagingServices:
         admin, rpc, partitions, authorizer = broker.admin, broker.rpc, broker.partitions, broker.authorizer
         settings, clock = TopicSettings(broker.node_id, broker.config.static), EarliestClock(broker.clock)
         leader = PublishLeader(broker.produce, transactions.service, broker.replicas.pace)
-        self.publish = PublishService(broker.node_id, leader, admin, rpc, authorizer, settings)
-        self.delay_leader = DelayLeader(broker.replicas, partitions, clock, broker.metadata)
+        self.publish = PublishService(leader, admin, rpc, authorizer, settings)
+        self.delay_leader = DelayLeader(broker.replicas, partitions, clock, broker.metadata, transactions.service)
+        transactions.markers.coordinators[DELAYS_TOPIC] = self.delay_leader.runtime.shard_at
         rules = DeliveryRules(settings, admin, authorizer, clock)
         self.delays = DelayService(self.delay_leader, self.publish, admin, rpc, clock, rules, partitions)
         schedule_leader = ScheduleLeader(self.delay_leader, clock)
         self.schedules = ScheduleService(schedule_leader, self.delays, admin, rpc, broker.environment.rng)
-        self.atomic_publish = AtomicPublishService(self.publish, transactions.coordinators, transactions.location, rpc)
 
         self.leaders = PartitionLeaderClient(
             admin, partitions, broker.fetch, broker.offsets, broker.delete_records, rpc
         )
-        conditional_leader = ConditionalLeader(broker.produce, leader, self.leaders, authorizer, broker.quotas, admin)
+        conditional_leader = ConditionalLeader(
+            broker.produce, leader, self.leaders, authorizer, broker.quotas, admin, transactions.service
+        )
         self.conditional = ConditionalPublishService(conditional_leader, self.publish.rounds, rpc, admin)
+        self.atomic_publish = AtomicPublishService(
+            self.publish, self.conditional, self.delays, transactions.coordinators, transactions.location, rpc
+        )
+        shares = read_shares(broker.config)
+        self.key_indexes = NodeIndexes(broker.node_id, shares.key_indexes_bytes)
+        self.gets = GetService(GetLeader(partitions, admin, self.key_indexes), rpc, admin, clock)
         dependencies = ConsumerDependencies(
             incarnation=broker.incarnation,
             lease=broker.lease,
@@ -74,7 +86,7 @@ class MessagingServices:
             authorizer=authorizer,
             counters=broker.environment.counters.consumers,
         )
-        self.deliveries = ConsumerRegistry(dependencies, read_shares(broker.config).consumer_records_bytes)
+        self.deliveries = ConsumerRegistry(dependencies, shares.consumer_records_bytes)
         self.reads = ReadService(dependencies, self.deliveries)
         self.pull_service = PullService(self.deliveries, broker.coordinators, broker.groups, admin, authorizer)
         coordinators = rpc.register(PULL, self.pull_service, broker.group_location)

@@ -14,6 +14,7 @@ from ottla.cluster.security.authorization.requirements import STORE_CHANGE
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.cluster.settings.log_settings import log_config
+from ottla.common.commands import command_line
 from ottla.common.secret import HIDDEN
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.client_metrics import describe_client_metrics
@@ -30,7 +31,7 @@ from ottla.kraft.metadata.effective_config import (
 )
 from ottla.kraft.metadata.errors import BrokerNotRegisteredError, InvalidRequestError, UnknownTopicError
 from ottla.kraft.metadata.group_config import describe_group
-from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.requests import NewTopic, ReadIndex
@@ -89,6 +90,23 @@ class MetadataView:
         if all(topic in known for topic in topics):
             return True
         return await self.catch_up()
+
+    async def find_topic(self, topic: str, chosen: int = 0) -> TopicImage:
+        """Return a topic, with the partition `chosen` if it exists. Raises UnknownTopicError, NotCaughtUpError."""
+        # The topic or the partition may have just been created.
+        topic_image = self.image.topics_by_name.get(topic)
+        if topic_image is None or chosen not in topic_image.partitions:
+            if not await self.catch_up():
+                raise NotCaughtUpError(
+                    f"node {self._node_id} does not know partition {chosen} of topic {topic!r} and cannot reach a "
+                    "controller: try another node"
+                )
+            topic_image = self.image.topics_by_name.get(topic)
+        if topic_image is None:
+            raise UnknownTopicError(
+                f"there is no topic {topic!r}: `{command_line('ottla topics create {}', topic)}` creates it"
+            )
+        return topic_image
 
     async def catch_up(self) -> bool:
         """Wait for all metadata that the controller had committed before the call. Returns False if that failed."""

@@ -60,6 +60,8 @@ class MemoryShares(NamedTuple):
     """For the unanswered requests of each other node, with their decoded copies."""
     consumer_records_bytes: int
     """For the records of all gRPC and HTTP consumers."""
+    key_indexes_bytes: int
+    """For the indexes behind Get."""
 
 
 def divide_memory(limit: int | None, machine_bytes: int, endpoints: Collection[Endpoint]) -> MemoryShares:
@@ -91,6 +93,8 @@ def divide_memory(limit: int | None, machine_bytes: int, endpoints: Collection[E
         forwarded_bytes=_clamp(memory // 64, 2 * MIB, MAX_FORWARDED_BYTES),
         # An eighth leaves room for the records of two other nodes whose consumers move here.
         consumer_records_bytes=limit // 8 if limit else min(machine_bytes // 8, DEFAULT_CONSUMER_BYTES),
+        # This is what the other shares leave.
+        key_indexes_bytes=max(((limit or machine_bytes) - 432 * MIB) // 16, 2 * MIB),
     )
 
 

@@ -2,12 +2,13 @@
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
+from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.yield_budget import map_in_pieces
@@ -80,7 +81,8 @@ class MarkerWriter:
         self, partitions: ServedPartitions, groups: Coordinators, clock: Clock, authorizer: Authorizer
     ) -> None:
         self._partitions = partitions
-        self._groups = groups
+        self.coordinators: dict[str, Callable[[int], CoordinatorShard[Any]]] = {OFFSETS_TOPIC: groups.shard_at}
+        """By topic: returns the coordinator of a partition whose state machine must see the markers."""
         self._clock = clock
         self._authorizer = authorizer
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
@@ -96,8 +98,8 @@ class MarkerWriter:
             partition = self._partitions.serve(target.topic, target.partition)
             partition.leader_in(target.leader_epoch)
             require_known_outcome(partition, append.marker.producer.producer_id)
-            if target.topic == OFFSETS_TOPIC:
-                appended = self._groups.shard_at(target.partition).append_marker(append)
+            if (shard_at := self.coordinators.get(target.topic)) is not None:
+                appended = shard_at(target.partition).append_marker(append)
             else:
                 wall_ms, now_ms = self._clock.wall_ms(), self._clock.now_ms()
                 appended = partition.append_as_leader(append, acks_all=True, now_wall_ms=wall_ms, now_ms=now_ms)

@@ -22,6 +22,7 @@ from ottla.records.batch import (
     NO_TIMESTAMP,
     TRANSACTIONAL_BIT,
     BatchHeader,
+    parse_header,
     seal,
     validate_batch,
 )
@@ -285,6 +286,26 @@ def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # no
     except IndexError:
         raise _truncated(header) from None
     _check_end(header, data, position)
+
+
+def record_at(offset: int, batch: Buffer) -> Record | None:
+    """Decode one record of a batch whose CRC was checked; None if it lacks the offset. Raises as `unpack`."""
+    header = parse_header(batch)
+    if not header.base_offset <= offset <= header.last_offset:
+        return None
+    data, position, are_counted = unpacked(header, batch), 0, _are_counted(header, check_offsets=False)
+    try:
+        for place in range(_checked_count(header, data)):
+            length, begin = read_varint(data, position)
+            # The offset follows the attributes and the timestamp.
+            delta = place if are_counted else read_varint(data, read_varint(data, begin + 1)[1])[0]
+            if header.base_offset + delta == offset:
+                alone = header._replace(base_offset=offset, last_offset_delta=0, records_count=1)
+                return next(_decode_records(alone, data[position : begin + length]))
+            position = begin + length
+    except IndexError:
+        raise _truncated(header) from None
+    return None
 
 
 KeyedRecord = tuple[int, bytes | None, bool, int, int]

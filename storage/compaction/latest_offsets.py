@@ -5,6 +5,7 @@ key. Both use a secret of this process, so that nobody can construct two keys th
 """
 
 from array import array
+from struct import Struct
 
 from ottla.records.batch import HEADER_BYTES, BatchHeader
 from ottla.records.compression import codec, decompress
@@ -15,6 +16,12 @@ KEYS_MAX = (3 << 18) - 1
 """The maximum number of keys in one run, which take 25 MB; a log with more keys is compacted in several runs."""
 RECORDS_PER_STEP = 64
 """The number of records processed in one step, which takes a fraction of a millisecond."""
+_DIGEST = Struct("=qq")
+
+
+def digest_of(key: bytes) -> bytes:
+    """Return both hashes of a key. `LatestOffsets` computes them inline."""
+    return _DIGEST.pack(hash(key), hash(b"\0" + key))
 
 
 def _zeros(count: int) -> memoryview[int]:

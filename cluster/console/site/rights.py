@@ -11,7 +11,7 @@ from ottla.kraft.metadata.acls import CLUSTER_NAME, Operation, ResourceKind
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 
 _DESCRIBING = (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS)
-_ONLY_READING = ("Fetch", "StreamFetch", "DescribeProducers", "ListScheduled")
+_ONLY_READING = ("Fetch", "StreamFetch", "DescribeProducers", "ListScheduled", "Get")
 """The other requests that need READ join a group or commit its offsets."""
 _EITHER_RIGHT = ("CreateTopics", "ListGroups", "InitProducerId")
 _ALSO_WITHOUT_TRANSACTION = ("Produce", "StreamProduce")

@@ -46,6 +46,15 @@ async def conditional(access: RequestAccess, request: Any, handler: CallHandler)
     return await handler(request)
 
 
+async def atomic_conditional(
+    access: RequestAccess, request: messaging_pb2.PublishAtomicConditionalRequest, handler: CallHandler
+) -> Any:
+    """Refuse the whole call if one of its topics is denied."""
+    if (error := await access.first_denial(TOPIC, (publish.topic for publish in request.others))) is not None:
+        raise error
+    return await conditional(access, request, handler)
+
+
 async def cancel_scheduled(
     access: RequestAccess, request: messaging_pb2.CancelScheduledRequest, handler: CallHandler
 ) -> Any:

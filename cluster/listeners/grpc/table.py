@@ -113,6 +113,16 @@ _ROWS = (
         http=True,
         max_bytes=LARGE,
     ),
+    Method(
+        "PublishAtomicConditional",
+        guards.atomic_conditional,
+        Queue.RECORDS,
+        PRODUCER_BYTE_RATE,
+        Limits.TOP_LEVEL,
+        http=True,
+        max_bytes=LARGE,
+    ),
+    Method("Get", guards.one_topic, Queue.RECORDS, CONSUMER_BYTE_RATE, http=True),
     Method("StreamPublish", PER_MESSAGE, Queue.NONE, PRODUCER_BYTE_RATE, Limits.BY_HANDLER, max_bytes=LARGE),
     # The handler of Read applies the consumer quota, because that also counts the records which it filters out.
     Method("Read", PER_MESSAGE, Queue.NONE, limits=Limits.BY_HANDLER),

@@ -1,11 +1,14 @@
 """Checks the condition of a publish on the leader of its partition, and appends the records if it holds.
 
 The condition is that the log has no record with one of the request's keys at or after the cursor's position. The leader
-keeps no index. It scans from that position to the log's end, and the scan ends in one of three ways:
+needs no index. It scans from that position to the log's end, and the scan ends in one of three ways:
 
 - *No match.* The records are appended.
 - *An earlier attempt*: the log has a batch with this request's id. The answer is its offset.
 - *A conflict*: another record has one of the keys. The answer is ABORTED.
+
+The batch of a transaction has no request id. The producer's state finds its earlier attempt in the same transaction,
+and one in an aborted transaction is a conflict like any other record.
 
 Each answer waits until the record that it rests on is committed, because a new leader may lack that record otherwise.
 
@@ -27,7 +30,7 @@ ABORTED.
 
 import asyncio
 from base64 import b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from time import perf_counter_ns
@@ -37,14 +40,8 @@ import msgspec
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.limits.quota_buckets import ClientQuotas, ThrottlingQuotaExceededError
 from ottla.cluster.messaging.conditional.grown_topics import require_original_partitions
-from ottla.cluster.messaging.conditional.key_scan import (
-    Conflict,
-    CursorTooOldError,
-    EarlierAttempt,
-    KeyScan,
-    keys_of,
-    takes_long,
-)
+from ottla.cluster.messaging.conditional.key_scan import Conflict, CursorTooOldError, EarlierAttempt, KeyScan, keys_of
+from ottla.cluster.messaging.log_access.decoding import decode_in_time
 from ottla.cluster.messaging.log_access.log_continuity import Continuation
 from ottla.cluster.messaging.log_access.partition_leader_client import PartitionLeaderClient
 from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
@@ -59,13 +56,13 @@ from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.produce import PartitionBatches, Produced, ProduceService
-from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.cluster.services.producer_transaction import ProducerTransaction
+from ottla.cluster.transactions.service import TransactionService
 from ottla.common.rounds import RoundLimiter
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.errors import Refusal
 from ottla.records.batch import BatchHeader, validate_batch
-from ottla.records.buffer import Buffer
 from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.log_append import AppendInfo
@@ -94,6 +91,8 @@ class ConditionalBatch(msgspec.Struct, frozen=True, array_like=True):
     continuation: Continuation
     known_partitions: int = 0
     """The topic's number of partitions in the sender's metadata; 0 if the client has chosen the partition."""
+    checked_records: int | None = None
+    """The condition is about the keys of this many of the first records; None for all."""
 
 
 class ConditionalBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -104,6 +103,7 @@ class ConditionalBatches(msgspec.Struct, frozen=True, array_like=True):
     partition: int
     timeout_ms: int
     requests: Sequence[ConditionalBatch]
+    transactional_id: str | None = None
 
 
 PUBLISH_CONDITIONAL: RpcMethod[ConditionalBatches, CommittedBatches] = RpcMethod(
@@ -135,7 +135,9 @@ class ConditionalLeader:
         authorizer: Authorizer,
         quotas: ClientQuotas,
         metadata_view: MetadataView,
+        transactions: TransactionService,
     ) -> None:
+        self._transactions = transactions
         self._produce = produce
         self._publish = publish
         self._leaders = leaders
@@ -147,9 +149,14 @@ class ConditionalLeader:
 
     async def handle_rpc(self, sent: ConditionalBatches) -> CommittedBatches:
         """Decide the requests in turn, and then wait for the replicas once, so that they share a sync."""
-        received_ns = perf_counter_ns()
+        received_ns, transaction = perf_counter_ns(), None
+        if sent.transactional_id is not None and sent.requests:
+            # The round must not wait for the coordinator's verification.
+            transaction = self._transactions.publish_transaction(sent.transactional_id)
+            first = PartitionBatches(sent.topic, sent.partition, sent.requests[0].batch)
+            await self._produce.open_for_publish(sent.caller, first, transaction)
         async with self._publish.next_round() as note_appends:
-            work = self._decide_in_turn(sent)
+            work = self._decide_in_turn(sent, transaction)
             decisions = await (work if self._quotas.is_empty else self._quotas.timed(sent.caller, work))
             commits = [decision.commit for decision in decisions]
             note_appends(appends := [commit for commit in commits if commit.appended_ns])
@@ -159,7 +166,9 @@ class ConditionalLeader:
         )
         return CommittedBatches.of(decision.result for decision in decisions)
 
-    async def _decide_in_turn(self, sent: ConditionalBatches) -> list[_Decision]:
+    async def _decide_in_turn(
+        self, sent: ConditionalBatches, transaction: ProducerTransaction | None
+    ) -> list[_Decision]:
         """Stop at a retriable error, because the sender repeats all requests from there on."""
         loop, yield_budget, decisions = asyncio.get_running_loop(), YieldBudget(), list[_Decision]()
         began_s, timeout_s = loop.time(), sent.timeout_ms / 1000
@@ -169,7 +178,7 @@ class ConditionalLeader:
             try:
                 if decisions and loop.time() > began_s + BEGIN_SHARE * timeout_s:
                     raise PublishNotConfirmedError("its leader is busy with the conditions of other requests")
-                decision = await self._decide(sent, request, began_s + SCAN_SHARE * timeout_s)
+                decision = await self._decide(sent, request, transaction, began_s + SCAN_SHARE * timeout_s)
             except OttlaError as error:
                 decision = _Decision(Produced(sent.topic, sent.partition, error))
             decisions.append(decision)
@@ -177,16 +186,22 @@ class ConditionalLeader:
                 break
         return decisions
 
-    async def _decide(self, sent: ConditionalBatches, request: ConditionalBatch, deadline_s: float) -> _Decision:
+    async def _decide(
+        self,
+        sent: ConditionalBatches,
+        request: ConditionalBatch,
+        transaction: ProducerTransaction | None,
+        deadline_s: float,
+    ) -> _Decision:
         caller, batches = sent.caller, PartitionBatches(sent.topic, sent.partition, request.batch)
         header = validate_batch(request.batch)
-        keys = await _decode(partial(keys_of, header), request.batch)
+        keys = await decode_in_time(partial(keys_of, header, records=request.checked_records), request.batch)
         partition, yield_budget = await self._produce.open_for_publish(caller, batches, None), YieldBudget()
         valid, invalid = await self._produce.validate_each(partition, [request.batch], yield_budget, deadline_s)
-        scan = KeyScan(f"{sent.topic}-{sent.partition}", request.position, header.producer_id, keys)
+        scan = KeyScan(partition.name, request.position, None if transaction else header.producer_id, keys)
 
         def append() -> Produced:
-            commit = invalid.get(0) or self._produce.append_published(partition, [valid[0]], None)
+            commit = invalid.get(0) or self._produce.append_published(partition, [valid[0]], transaction)
             assert commit is not None, "a single batch always gets a result"
             return commit
 
@@ -196,6 +211,8 @@ class ConditionalLeader:
             partition = self._produce.partition(caller, batches)
             partition.leader_in(leader_epoch)
             if (stored := partition.log.duplicate_of(header)) is not None:
+                if transaction is not None:
+                    return _Decision(append())
                 return await _repeated(partition, stored.first_offset, header, request.batch)
             # This suspends only on its way to an error.
             await self._leaders.require_continuity(sent.topic, sent.partition, request.position, request.continuation)
@@ -233,13 +250,9 @@ class ConditionalLeader:
         if not len(read.batches):
             raise CursorTooOldError(f"{partition.name} has no batch between offset {scan.next_offset} and its end")
         try:
-            await _decode(scan.scan_batches, read.batches)
+            await decode_in_time(scan.scan_batches, read.batches)
         finally:
             self._quotas.charge_quota(caller, CONSUMER_BYTE_RATE, scan.scanned_bytes - bytes_before)
-
-
-async def _decode[T](decode: Callable[[Buffer], T], batches: Buffer) -> T:
-    return await run_in_cpu_thread(decode, batches) if takes_long(batches) else decode(batches)
 
 
 def _require_scannable(partition: Partition, position: int) -> None:

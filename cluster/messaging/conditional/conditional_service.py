@@ -13,12 +13,22 @@ from ottla.cluster.messaging.conditional.grown_topics import require_original_pa
 from ottla.cluster.messaging.conditional.key_scan import CursorTooOldError
 from ottla.cluster.messaging.log_access.log_continuity import Continuation
 from ottla.cluster.messaging.publishing.rounds import LEADER_SHARE, CommittedBatches, Outcome, PublishRounds
-from ottla.cluster.messaging.reading.cursor import Cursor
+from ottla.cluster.messaging.reading.cursor import Cursor, Position
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.image import MetadataImage
+
+
+class Condition(NamedTuple):
+    """Demands that the keys of a batch were not written since a cursor."""
+
+    cursor: Cursor
+    by_key: bool
+    """Whether the keys have chosen the partition, and not the client."""
+    records: int
+    """It applies to this many of the first records."""
 
 
 class ConditionalPublishService:
@@ -41,30 +51,31 @@ class ConditionalPublishService:
         # The topic may have just been deleted, but 0 would turn the leader's check off.
         return 1 if found is None else len(found.partitions)
 
+    def find_position(self, topic: str, partition: int, condition: Condition) -> Position:
+        """Return where the scan of a partition begins. Raises CursorTooOldError and InvalidRequestError."""
+        if (position := condition.cursor.positions.get(partition)) is None:
+            if condition.by_key:
+                self.refuse_grown(topic)
+            reason = f"the cursor has no position for {topic}-{partition}, to which the keys belong"
+            raise CursorTooOldError(reason, "get one from a Read that includes this partition")
+        return position
+
     def submit(
         self,
         caller: Caller,
         topic: str,
         partition: int,
         batch: bytes,
-        cursor: Cursor,
+        condition: Condition,
         max_wait_s: float,
-        *,
-        by_key: bool,
+        transactional_id: str | None = None,
     ) -> Outcome:
-        """Begin to publish a batch unless its keys were written since the cursor.
-
-        `by_key` says that the client has not chosen the partition. Raises CursorTooOldError and InvalidRequestError.
-        """
-        position = cursor.positions.get(partition)
-        if position is None:
-            if by_key:
-                self.refuse_grown(topic)
-            reason = f"the cursor has no position for {topic}-{partition}, to which the keys belong"
-            raise CursorTooOldError(reason, "get one from a Read that includes this partition")
-        continuation = Continuation(cursor.topic_id, position.last_epoch)
-        request = ConditionalBatch(batch, position.offset, continuation, self._known_partitions(topic) if by_key else 0)
-        destination = _PartitionLeader(self._leaders, caller, topic, partition, position.offset)
+        """Begin to publish a batch if its condition holds. Raises the errors of `find_position`."""
+        position = self.find_position(topic, partition, condition)
+        continuation = Continuation(condition.cursor.topic_id, position.last_epoch)
+        known_partitions = self._known_partitions(topic) if condition.by_key else 0
+        request = ConditionalBatch(batch, position.offset, continuation, known_partitions, condition.records)
+        destination = _PartitionLeader(self._leaders, caller, topic, partition, position.offset, transactional_id)
         return self._rounds.submit(destination, request, len(batch), max_wait_s)
 
 
@@ -77,6 +88,7 @@ class _PartitionLeader(NamedTuple):
     partition: int
     position: int
     """Only requests with equally long scans share their rounds, so that none waits for an older cursor."""
+    transactional_id: str | None
 
     @property
     def name(self) -> str:
@@ -93,7 +105,6 @@ class _PartitionLeader(NamedTuple):
     async def attempt(
         self, requests: Sequence[ConditionalBatch], _orders: Sequence[int], timeout_s: float
     ) -> CommittedBatches:
-        sent = ConditionalBatches(
-            self.caller, self.topic, self.partition, int(LEADER_SHARE * timeout_s * 1000), requests
-        )
+        wait_ms = int(LEADER_SHARE * timeout_s * 1000)
+        sent = ConditionalBatches(self.caller, self.topic, self.partition, wait_ms, requests, self.transactional_id)
         return await self.leaders.call_target_once(sent, timeout_s)

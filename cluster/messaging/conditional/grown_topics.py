@@ -8,7 +8,7 @@ That leader answers a repeat as usual, and refuses where it would otherwise appe
 from ottla.cluster.messaging.publishing.rounds import PublishNotConfirmedError
 from ottla.common.commands import command_line
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.image import MetadataImage, TopicImage
 
 
 def require_original_partitions(image: MetadataImage, topic: str, known_partitions: int) -> None:
@@ -25,9 +25,15 @@ def require_original_partitions(image: MetadataImage, topic: str, known_partitio
     if found.original_partitions:
         # An uncommitted attempt from before the growth may be on a replica that becomes the leader.
         raise InvalidRequestError(
-            f"{topic} has gained partitions ({found.original_partitions} at first, now {len(found.partitions)}), so a "
-            "key's records may lie in two of them: "
-            f"move to a new topic with `{command_line('ottla topics copy {} NEW --by-key', topic)}`"
-            ", or let all readers and writers of the key name "
-            "the partition that has its earlier records. If this is a retry, an earlier attempt may have been stored"
+            f"{describe_growth(found)}. If this is a retry, an earlier attempt may have been stored"
         )
+
+
+def describe_growth(topic: TopicImage) -> str:
+    """Say why a key no longer tells its partition, and what to do."""
+    return (
+        f"{topic.name} has gained partitions ({topic.original_partitions} at first, now {len(topic.partitions)}), so a "
+        "key's records may lie in two of them: "
+        f"move to a new topic with `{command_line('ottla topics copy {} NEW --by-key', topic.name)}`"
+        ", or let all readers and writers of the key name the partition that has its earlier records"
+    )

@@ -1,19 +1,17 @@
 """Searches a partition's batches for the keys of a conditional publish. Pure."""
 
 from collections.abc import Collection
+from itertools import islice
 from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
-from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers, parse_header
+from ottla.records.batch import HEADER_BYTES, BatchHeader, parse_header
 from ottla.records.buffer import Buffer
-from ottla.records.compression import MAGIC_BYTES, Compression, unpacks_to_more
 from ottla.records.key_search import KeySearch
 from ottla.records.record import UNREADABLE, keyed_records, unpacked
 
 SCAN_RECORDS_MAX, SCAN_BYTES_MAX = 20_000, 16 << 20
 """These limit what one request can cost its leader. The bytes are counted after decompression."""
-STEP_RECORDS_MAX, STEP_BYTES_MAX = 2000, 128 << 10
-"""More than this is decoded in a thread."""
 
 
 class CursorTooOldError(OttlaError):
@@ -21,7 +19,7 @@ class CursorTooOldError(OttlaError):
 
     code = ErrorCode.CURSOR_TOO_OLD
 
-    def __init__(self, reason: str, remedy: str = "catch up with Read") -> None:
+    def __init__(self, reason: str, remedy: str = "call Get again or catch up with Read") -> None:
         super().__init__(f"{reason}: {remedy}, and decide again. An earlier attempt may have been stored")
 
 
@@ -41,8 +39,8 @@ class EarlierAttempt(NamedTuple):
 class KeyScan:
     """Reads from a cursor's position on, until it finds a conflict or the request's own batch."""
 
-    def __init__(self, partition_name: str, position: int, producer_id: int, keys: Collection[bytes]) -> None:
-        """`partition_name` names the partition in messages, such as orders-0."""
+    def __init__(self, partition_name: str, position: int, producer_id: int | None, keys: Collection[bytes]) -> None:
+        """`partition_name` names the partition in messages, such as orders-0. `producer_id` is the request's own."""
         self._partition_name = partition_name
         self._position = position
         self._producer_id = producer_id
@@ -124,21 +122,6 @@ class KeyScan:
         return None
 
 
-def keys_of(header: BatchHeader, batch: Buffer) -> set[bytes]:
-    """Return the keys of one batch. Raises the errors of `keyed_records`."""
-    return {key for _, key, *_ in keyed_records(header, unpacked(header, batch)) if key is not None}
-
-
-def takes_long(batches: Buffer) -> bool:
-    """Return whether decoding these batches would block the event loop. A few compressed bytes may become megabytes."""
-    if len(batches) > STEP_BYTES_MAX:
-        return True
-    records = 0
-    for position, header in iter_headers(batches):
-        records += header.records_count
-        if header.compression in MAGIC_BYTES:
-            packed = memoryview(batches)[position + HEADER_BYTES : position + header.size]
-            # Each batch gets a share of the limit, in proportion to its size.
-            if unpacks_to_more(Compression(header.compression), packed, STEP_BYTES_MAX * header.size // len(batches)):
-                return True
-    return records > STEP_RECORDS_MAX
+def keys_of(header: BatchHeader, batch: Buffer, records: int | None = None) -> set[bytes]:
+    """Return the keys of one batch, or of its first `records`. Raises the errors of `keyed_records`."""
+    return {key for _, key, *_ in islice(keyed_records(header, unpacked(header, batch)), records) if key is not None}

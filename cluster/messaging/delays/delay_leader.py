@@ -2,7 +2,8 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from uuid import UUID
 
 import msgspec
@@ -13,11 +14,12 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.messaging.delays.receipts import ROUND_MS, batch_receipt_key
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
-from ottla.cluster.messaging.delays.requests import ApplyChange, StoreDelay
+from ottla.cluster.messaging.delays.requests import ApplyChange, DelayTransaction, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
 from ottla.cluster.messaging.delays.summary import UNKNOWN_RECORDS, BatchSummary
 from ottla.cluster.messaging.publishing.repeated_requests import check_same, reused_id
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriable_refusal
+from ottla.cluster.transactions.service import TransactionService
 from ottla.common import formats
 from ottla.common.clock import Clock
 from ottla.common.rounds import yield_to_loop
@@ -60,6 +62,7 @@ class DelayedBatch(msgspec.Struct, frozen=True, array_like=True):
     due_ms: int
     delay_ms: int | None = None
     summary: BatchSummary = UNKNOWN_RECORDS
+    transaction: DelayTransaction | None = None
 
 
 class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -75,7 +78,15 @@ class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
 class DelayLeader:
     """Runs the delay coordinators on this broker."""
 
-    def __init__(self, replicas: Replicas, served: ServablePartitions, clock: Clock, metadata: Metadata) -> None:
+    def __init__(
+        self,
+        replicas: Replicas,
+        served: ServablePartitions,
+        clock: Clock,
+        metadata: Metadata,
+        transactions: TransactionService,
+    ) -> None:
+        self._transactions = transactions
         self._metadata = metadata
         self.alarm = asyncio.Event()
         """Set when a record may be due earlier than previously known."""
@@ -97,10 +108,22 @@ class DelayLeader:
             return CommittedBatches.of([Refusal.of(error)] * max(1, len(request.delays)))
         try:
             async with asyncio.timeout(request.timeout_ms / 1000):
-                refusals = await call_all(shard, stores)
+                refusals = await _each_in_a_task(partial(self._store, shard), stores)
         except TimeoutError:
             return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
         return CommittedBatches.of(-1 if refusal is None else Refusal.of(refusal) for refusal in refusals)
+
+    async def _store(self, shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
+        if request.transaction is None:
+            await _store_once(shard, request)
+            return
+        transactional_id, producer = request.transaction
+        transaction = self._transactions.publish_transaction(transactional_id)
+        if transaction.needs_verification(shard.partition, producer):
+            await transaction.verify((shard.partition,), producer)
+        # A repeat only replaces its batch, because nothing is sent before the marker.
+        transaction.check(shard.partition, producer)
+        await shard.call(request)
 
     @property
     def format_version(self) -> int:
@@ -145,10 +168,10 @@ def _store_request(target: DelayTarget, request: DelayedBatches, delay: DelayedB
     value = DelayValue(
         delay.due_ms, request.topic_id, delay.partitions, delay.batch, version, key_bits, fingerprint=fingerprint
     )
-    return StoreDelay(name, value, delay.delay_ms)
+    return StoreDelay(name, value, delay.delay_ms, delay.transaction)
 
 
-async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
+async def _store_once(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
     """Store a batch. Raises InvalidRecordError if a request with other records has its id."""
     name, batch, target = str(request.name), request.value.batch, str(request.name.target)
     known, uncommitted = shard.machine.waiting.get(name), shard.machine.uncommitted.setdefault(name, [])
@@ -171,24 +194,26 @@ async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay
 
 
 async def call_all(
-    shard: CoordinatorShard[DelayStateMachine], requests: Sequence[StoreDelay | ApplyChange]
+    shard: CoordinatorShard[DelayStateMachine], changes: Sequence[ApplyChange]
 ) -> list[OttlaError | None]:
-    """Return the refusal of each request, or None.
+    """Return the refusal of each change, or None."""
+    return await _each_in_a_task(shard.call, changes)
 
-    Each request is a separate batch in the log, so that it can be read by itself.
-    """
+
+async def _each_in_a_task[T](call: Callable[[T], Awaitable[None]], requests: Sequence[T]) -> list[OttlaError | None]:
+    """Each request is a separate batch in the log, so that it can be read by itself."""
+
+    async def refusal_of(request: T) -> OttlaError | None:
+        try:
+            await call(request)
+        except OttlaError as error:
+            return error
+        return None
+
     calls = []
     async with asyncio.TaskGroup() as tasks:
         for number, request in enumerate(requests, 1):
-            calls.append(tasks.create_task(_call(shard, request)))
+            calls.append(tasks.create_task(refusal_of(request)))
             if number % MAX_REQUESTS_PER_STEP == 0:
                 await yield_to_loop()
     return [call.result() for call in calls]
-
-
-async def _call(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay | ApplyChange) -> OttlaError | None:
-    try:
-        await (_store(shard, request) if isinstance(request, StoreDelay) else shard.call(request))
-    except OttlaError as error:
-        return error
-    return None

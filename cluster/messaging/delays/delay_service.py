@@ -15,6 +15,7 @@ from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.known_batches import FIND_BATCH, FindBatch, KnownBatches
 from ottla.cluster.messaging.delays.partition_delivery import CONCURRENT_SENDS_MAX, DeliveryContext, log
 from ottla.cluster.messaging.delays.records import DelayTarget
+from ottla.cluster.messaging.delays.requests import DelayTransaction
 from ottla.cluster.messaging.delays.reused_ids import ReusedIds
 from ottla.cluster.messaging.delays.summary import BatchSummary
 from ottla.cluster.messaging.publishing.publish_service import PublishService
@@ -68,6 +69,7 @@ class DelayedRequest(NamedTuple):
     """The topic's number of partitions, or 0 if the client chose this one."""
     due: DueTime
     summary: BatchSummary
+    transaction: DelayTransaction | None = None
 
 
 def _leader_in(image: MetadataImage, target: DelayTarget) -> int | None:
@@ -180,11 +182,16 @@ class DelayService:
             raise CoordinatorNotAvailableError(f"{DELAYS_TOPIC} is being created")
         return topic
 
+    def log_of(self, target: DelayTarget) -> tuple[str, int]:
+        """Return the partition that stores the delayed records of another. Raises as `own_topic` does."""
+        return DELAYS_TOPIC, partition_for(str(target), len(self.own_topic().partitions))
+
     def submit(
         self, target: DelayTarget, request: DelayedRequest, max_wait_s: float, order: PublishOrder | None
     ) -> Outcome:
         """Begin to store records, as in `PublishService.submit`. Their offset is -1."""
-        return self._rounds.submit(_DelayLog(self, target), request, len(request.batch), max_wait_s, order)
+        destination = _DelayLog(self, target, in_transactions=request.transaction is not None)
+        return self._rounds.submit(destination, request, len(request.batch), max_wait_s, order)
 
     async def send(
         self, target: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
@@ -196,10 +203,11 @@ class DelayService:
         if DELAYS_TOPIC not in self._admin.image.topics_by_name:
             self._topic_needed.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
-        settled = await self._settle_used_ids(target, requests, orders)
+        # The batches of transactions have ids that no client can choose.
+        settled = {} if requests[0].transaction else await self._settle_used_ids(target, requests, orders)
         batches = [
-            DelayedBatch(batch, count, due.wall_ms, due.delay_ms, summary)
-            for index, (batch, count, due, summary) in enumerate(requests)
+            DelayedBatch(batch, count, due.wall_ms, due.delay_ms, summary, transaction)
+            for index, (batch, count, due, summary, transaction) in enumerate(requests)
             if index not in settled
         ]
         results: list[int | Refusal] = []
@@ -246,6 +254,8 @@ class _DelayLog(NamedTuple):
 
     service: DelayService
     target: DelayTarget
+    in_transactions: bool
+    """Such batches have their own rounds, so that no other waits for the coordinator of a transaction."""
 
     @property
     def name(self) -> str:

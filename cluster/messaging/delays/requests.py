@@ -12,6 +12,14 @@ from ottla.cluster.messaging.delays.receipts import RECEIPTS_KEY, batch_receipt_
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayValue
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
 from ottla.errors import OttlaError
+from ottla.records.transactions import ProducerIdAndEpoch
+
+
+class DelayTransaction(NamedTuple):
+    """The transaction of an atomic publish. Its delayed records wait for their time only once it has committed."""
+
+    transactional_id: str
+    producer: ProducerIdAndEpoch
 
 
 class StoreDelay(NamedTuple):
@@ -21,6 +29,7 @@ class StoreDelay(NamedTuple):
     value: DelayValue
     delay_ms: int | None
     """Replaces `value.due_ms` (see `DueTime`)."""
+    transaction: DelayTransaction | None = None
 
     @property
     def key(self) -> str:
@@ -36,7 +45,8 @@ class StoreDelay(NamedTuple):
             return CoordinatorStep[DelayRecord]().answer(pending_reply, None)
         if self.delay_ms is not None:
             value = msgspec.structs.replace(value, due_ms=now.wall_ms + self.delay_ms)
-        return CoordinatorStep(records=[DelayRecord(name, value)]).answer(pending_reply, None)
+        producer = None if self.transaction is None else self.transaction.producer
+        return CoordinatorStep(records=[DelayRecord(name, value)], producer=producer).answer(pending_reply, None)
 
 
 class ApplyChange(NamedTuple):

@@ -34,6 +34,8 @@ from ottla.cluster.messaging.delays.records import (
 )
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
+from ottla.records.batch import HEADER_BYTES
+from ottla.records.transactions import Marker
 from ottla.storage.producers.request_ids import KEPT_MS
 
 READ_PER_STEP = 2000
@@ -112,6 +114,8 @@ class DelayStateMachine:
         self.locks = EntryLocks()
         self.uncommitted: dict[str, list[bytes]] = {}
         """By name: the batches of requests in progress. A later one replaces an earlier one, so they must be equal."""
+        self.in_transactions: dict[int, dict[str, tuple[DelayValue, int]]] = {}
+        """By producer id and name: the batches that wait for a marker, each with its offset."""
         self._alarm = alarm
         self._by_time = DueOrder[PendingDelivery](lambda delivery: delivery.stage is not Stage.GONE)
         self._by_lock_key: dict[str, list[PendingDelivery]] = {}
@@ -120,6 +124,7 @@ class DelayStateMachine:
         # An earlier coordinator may have sent its batches that are due by this time, which allows for a difference
         # between their clocks.
         self._inherited_until_ms = 0
+        self._stage_of_new = Stage.INHERITED
         # Delivered batches that could not be marked in the log. By partition: when to retry, and their names.
         self._unmarked: dict[str, tuple[int, list[str]]] = {}
 
@@ -194,7 +199,7 @@ class DelayStateMachine:
             self.receipts.prepare((), now.now_ms)
             self.receipts.apply(name, None if value is None else decode_receipt(value))
         else:
-            self._apply(name, None if value is None else decode(value), self._next_offset, Stage.INHERITED)
+            self._apply(name, None if value is None else decode(value), self._next_offset)
 
     def read_all(self) -> Iterator[None]:
         """Sort the loaded batches by time."""
@@ -206,6 +211,7 @@ class DelayStateMachine:
     def loaded(self, now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Start delivering. Earlier batches may have been sent by the previous coordinator."""
         self._inherited_until_ms = now.wall_ms + SKEW_MAX_MS
+        self._stage_of_new = Stage.STORED
         self._alarm.set()
         return CoordinatorStep()
 
@@ -214,30 +220,48 @@ class DelayStateMachine:
         for offset, (name, value, _) in enumerate(records, self._next_offset):
             if isinstance(value, Receipt) or name.startswith(RECEIPT_PREFIX):
                 self.receipts.apply(name, value if isinstance(value, Receipt) else None)
-            elif delivery := self._apply(name, value, offset, Stage.STORED):
-                first_ms = self.first_due_ms
-                self._await_time(delivery)
-                if first_ms is None or delivery.due_ms < first_ms:
-                    self._alarm.set()
+            else:
+                self._apply(name, value, offset)
+
+    # JoinsTransactions. Only its own transaction ever writes the name of such a batch before the marker.
+
+    def read_pending(self, producer_id: int, key: bytes, value: bytes) -> None:
+        """Load one batch of a transaction."""
+        self.replay_pending(producer_id, [DelayRecord(key.decode(), decode(value))])
+
+    def replay_pending(self, producer_id: int, records: Sequence[DelayRecord]) -> None:
+        """Keep the batches of a transaction until its marker."""
+        for offset, (name, value, _) in enumerate(records, self._next_offset):
+            assert isinstance(value, DelayValue), value
+            # The header has the number of records, and the rest stays in the log.
+            head = msgspec.structs.replace(value, batch=value.batch[:HEADER_BYTES])
+            self.in_transactions.setdefault(producer_id, {})[name] = head, offset
+
+    def end_transaction(self, marker: Marker) -> None:
+        """Let the batches of a transaction wait for their time, or forget them."""
+        batches = self.in_transactions.pop(marker.producer.producer_id, {})
+        if marker.commit:
+            for name, (value, offset) in batches.items():
+                self._apply(name, value, offset)
 
     def _await_time(self, delivery: PendingDelivery) -> None:
         self._by_time.push_entry((delivery.due_ms, delivery.place, delivery.offset, delivery), len(self.waiting))
 
-    def _apply(self, name: str, value: DelayValue | None, offset: int, stage: Stage) -> PendingDelivery | None:
-        """Apply a batch's record. Returns the batch if it has a new place in the order of time."""
+    def _apply(self, name: str, value: DelayValue | None, offset: int) -> None:
+        """Apply a batch's record."""
         known = self.waiting.get(name)
         if known is not None and value is not None and (known.stage is Stage.QUEUED or known.due_ms == value.due_ms):
             # It was rewritten or stored twice, and remembers whether it was sent.
             self._count(known, value.records - known.records)
             known.offset, known.due_ms, known.repeats = offset, value.due_ms, value.repeats
-            return None
+            return
         if known is not None:
             self._forget(known)
         if value is None:
-            return None
+            return
         topic = self.topics.get(value.topic_id) or self.topics.setdefault(value.topic_id, TopicDelays(value.topic_id))
         place = offset << PLACE_BITS if value.place is None else value.place
-        delivery = self.waiting[name] = PendingDelivery(name, value.due_ms, offset, place, topic, stage)
+        delivery = self.waiting[name] = PendingDelivery(name, value.due_ms, offset, place, topic, self._stage_of_new)
         delivery.key_bits, delivery.repeats, delivery.origin = value.key_bits, value.repeats, value.origin
         delivery.fingerprint = value.fingerprint
         topic.batches += 1
@@ -246,7 +270,12 @@ class DelayStateMachine:
             delivery.label = label_of(value.topic_id, value.named.name)
         if delivery.lock_key != name:
             self._by_lock_key.setdefault(delivery.lock_key, []).append(delivery)
-        return delivery
+        # `read_all` sorts the loaded batches, most of which a later tombstone removes.
+        if delivery.stage is Stage.STORED:
+            first_ms = self.first_due_ms
+            self._await_time(delivery)
+            if first_ms is None or delivery.due_ms < first_ms:
+                self._alarm.set()
 
     def _forget(self, delivery: PendingDelivery) -> None:
         del self.waiting[delivery.name]

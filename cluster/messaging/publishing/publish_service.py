@@ -7,7 +7,6 @@ same leader, to the next one, and by the client to another node.
 from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 
-from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.messaging.publishing.publish_leader import PUBLISH, PublishBatches, PublishLeader
 from ottla.cluster.messaging.publishing.rounds import (
     LEADER_SHARE,
@@ -46,7 +45,6 @@ class PublishService:
 
     def __init__(
         self,
-        node_id: int,
         leader: PublishLeader,
         metadata_view: MetadataView,
         peers: PeerRpc,
@@ -55,7 +53,6 @@ class PublishService:
     ) -> None:
         """`leader` handles the partitions that this node leads."""
         self.rounds = PublishRounds(leader.pace)
-        self._node_id = node_id
         self._settings = settings
         self._leaders = peers.register(PUBLISH, leader)
         self._metadata_view = metadata_view
@@ -69,19 +66,7 @@ class PublishService:
         """
         check_not_internal(topic)
         self._authorizer.authorize(caller, "Publish", TOPIC, topic)
-        # The topic or the partition may have just been created.
-        topic_image = self._metadata_view.image.topics_by_name.get(topic)
-        if topic_image is None or chosen not in topic_image.partitions:
-            if not await self._metadata_view.catch_up():
-                raise NotCaughtUpError(
-                    f"node {self._node_id} does not know partition {chosen} of topic {topic!r} and cannot reach a "
-                    "controller: try another node"
-                )
-            topic_image = self._metadata_view.image.topics_by_name.get(topic)
-        if topic_image is None:
-            raise UnknownTopicError(
-                f"there is no topic {topic!r}: `{command_line('ottla topics create {}', topic)}` creates it"
-            )
+        topic_image = await self._metadata_view.find_topic(topic, chosen)
         return (original and topic_image.original_partitions) or len(topic_image.partitions)
 
     async def check_size(self, topic: str, batch: Buffer) -> None:

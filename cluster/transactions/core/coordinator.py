@@ -100,6 +100,8 @@ class TransactionCoordinator:
         self._new_producer_id: int | None = None
         self._publishers: deque[ProducerIdAndEpoch] = deque(maxlen=100)
         """The producers of complete atomic publishes. Later ones reuse them, so that partitions see few producers."""
+        self._conflicts: set[str] = set()
+        """The open atomic publishes that are being aborted for their conditions."""
 
     # Loading and replay.
 
@@ -173,6 +175,10 @@ class TransactionCoordinator:
                 self._publishers.remove(metadata.producer)
         return self._append([*records, TransactionRecord(transactional_id, metadata._replace(update_ms=now.wall_ms))])
 
+    def note_conflict(self, transactional_id: str) -> None:
+        """Let a later atomic publish reuse the producer of this one, although it aborts."""
+        self._conflicts.add(transactional_id)
+
     def complete(self, decision: Decision, now: Timestamps) -> TransactionStep:
         """Complete a prepared transaction, all of whose markers are committed."""
         transactional_id, metadata, _ = decision
@@ -187,8 +193,10 @@ class TransactionCoordinator:
             self._publishers.append(bumped(metadata.producer))
             return TransactionStep()
 
-        # An abort may be due to a forged batch with this producer's id, which would stop the next request, too.
-        if _is_publish(transactional_id) and state.is_commit and metadata.producer.epoch + 2 < FENCING_EPOCH:
+        # Any other abort may be due to a forged batch with this producer's id, which would stop the next request, too.
+        is_sound = state.is_commit or transactional_id in self._conflicts
+        self._conflicts.discard(transactional_id)
+        if _is_publish(transactional_id) and is_sound and metadata.producer.epoch + 2 < FENCING_EPOCH:
             step.on_commit = release_producer
         return step
 

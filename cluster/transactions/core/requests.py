@@ -116,6 +116,8 @@ class EndTransaction(Struct, frozen=True):
     bumps_epoch: bool
     """Every transaction has its own epoch (KIP-890). Otherwise a late request can end a later transaction."""
     receipt: bytes = b""
+    is_conflict: bool = False
+    """An atomic publish aborts only because its condition does not hold."""
 
     def decide(
         self, coordinator: TransactionCoordinator, pending_reply: PendingReply[ProducerIdAndEpoch], now: Timestamps
@@ -142,7 +144,10 @@ class EndTransaction(Struct, frozen=True):
             metadata = metadata._replace(producer=bumped(self.producer), previous=self.producer)
         # After its last epoch the producer needs a new id, which it gets when the markers with the old one are written.
         answer = metadata.producer if metadata.producer.epoch < FENCING_EPOCH else _concurrent_error(self.key)
-        return coordinator.write(self.key, metadata, now).answer(pending_reply, answer)
+        step = coordinator.write(self.key, metadata, now)
+        if self.is_conflict:
+            coordinator.note_conflict(self.key)
+        return step.answer(pending_reply, answer)
 
     def _repeat(
         self,
@@ -196,6 +201,20 @@ class BeginPublish(Struct, frozen=True):
             raise _concurrent_error(self.key)
         _require_committed(coordinator, self.key)
         return TransactionStep().answer(pending_reply, metadata)
+
+
+class RequireMarkers(Struct, frozen=True):
+    """Succeeds once the markers of an id's decided transaction are committed."""
+
+    key: str
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[bool], _now: Timestamps
+    ) -> TransactionStep:
+        """Raise ConcurrentTransactionsError until then."""
+        if (metadata := coordinator.latest(self.key)) is not None and metadata.state.is_prepared:
+            raise _concurrent_error(self.key)
+        return TransactionStep().answer(pending_reply, True)
 
 
 class AbortTransaction(Struct, frozen=True, tag="abort"):

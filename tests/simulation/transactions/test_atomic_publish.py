@@ -47,7 +47,9 @@ async def publish(
     cluster: TransactionCluster, request: pb.PublishAtomicRequest, node: int = 0, principal: str = ANONYMOUS
 ) -> list[tuple[int, int]]:
     broker = cluster.brokers()[node]
-    listener = GrpcPublishAtomic(broker.messaging.atomic_publish, broker.clock, RequestDurations(), broker.lease)
+    listener = GrpcPublishAtomic(
+        broker.messaging.atomic_publish, broker.clock, RequestDurations(), broker.lease, broker.admin
+    )
     response = await listener.publish(ANYBODY._replace(principal=principal), request, 20)
     return [(record.partition, record.offset) for published in response.published for record in published.records]
 

@@ -9,9 +9,10 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.records.record import BatchBuilder, Header
 from ottla.storage.errors import InvalidTimestampError
 from ottla.v1 import log_pb2 as pb
+from ottla.v1.messaging_pb2 import GetRequest
 
 
-def key_of(record: pb.Record) -> bytes | None:
+def key_of(record: pb.Record | GetRequest) -> bytes | None:
     """Return the key as bytes, from either field. Raises InvalidRequestError if both are set."""
     if not record.key_text:
         return record.key or (b"" if record.HasField("key") or record.HasField("key_text") else None)

@@ -49,7 +49,7 @@ class PartitionPublish(NamedTuple):
     topic: str
     partition: int
     positions: Sequence[int]
-    """The indexes of the records in the request."""
+    """The indexes of the records in the request, counted through all its publishes."""
     batch: bytes
     partitions: int = 0
     """The topic's number of partitions; 0 if the client has chosen this partition."""
@@ -126,13 +126,14 @@ class GrpcPublish:
         """
         check_publish(request)
         now_ms = self._now_wall_ms()
-        if request.delay_ms or request.HasField("deliver_at"):
+        if is_delayed(request):
             due = due_of(request, self._delays.clock.wall_ms())
         partitions = await self._handler.partitions(caller, request.topic, original=original, chosen=request.partition)
+        packer = PublishPacker(caller, request.request_id or uuid4().hex, now_ms, due)
         if not is_large(request, len(request.records)):
-            publishes = _packed(caller, request, partitions, now_ms, due)
+            publishes = packer.pack_alone(request, partitions)
         else:
-            publishes = await run_in_cpu_thread(_packed, caller, request, partitions, now_ms, due)
+            publishes = await run_in_cpu_thread(packer.pack_alone, request, partitions)
         if due is None and request.request_id and request.HasField("deliver_at"):
             due = await self._earlier_due(publishes, 1000 * request.deliver_at.seconds)
             publishes = [publish._replace(due=due) for publish in publishes]
@@ -188,6 +189,11 @@ def is_large(request: Message, records: int) -> bool:
     return records > MAX_RECORDS_PER_STEP or request.ByteSize() > MAX_BYTES_PER_STEP
 
 
+def is_delayed(request: pb.PublishRequest) -> bool:
+    """Return whether a request names a time, even one that has passed."""
+    return bool(request.delay_ms) or request.HasField("deliver_at")
+
+
 def check_publish(request: pb.PublishRequest) -> None:
     """Raise InvalidRequestError for a request that is wrong whatever its topic is."""
     if len(request.records) > ENTRIES_MAX:
@@ -209,17 +215,6 @@ def check_request_id(request_id: str) -> None:
         )
 
 
-def _packed(
-    caller: Caller, request: pb.PublishRequest, partitions: int, now_ms: int, due: DueTime | None
-) -> list[PartitionPublish]:
-    packer = PublishPacker(caller, request.request_id or uuid4().hex, now_ms, due)
-    packer.add(request, partitions)
-    publishes = packer.build(0 if request.HasField("partition") else partitions)
-    if due is None and not request.HasField("deliver_at"):
-        return publishes
-    return [publish._replace(summary=summary_of(publish.batch)) for publish in publishes]
-
-
 class PublishPacker:
     """Encodes one batch for each partition: a retry is then recognized as a duplicate as a whole or not at all."""
 
@@ -228,10 +223,19 @@ class PublishPacker:
         self._now_ms = now_ms
         self._due = due
         self._topics: dict[str, dict[int, tuple[BatchBuilder, list[int]]]] = {}
-        self._records = 0
         self._has_own_times = False
 
-    def add(self, request: pb.PublishRequest, partitions: int) -> None:
+    def pack_alone(
+        self, request: pb.PublishRequest, partitions: int, first_position: int = 0
+    ) -> list[PartitionPublish]:
+        """Return the batches of the packer's only request, with what a delay needs. Raises as `add` does."""
+        self.add(request, partitions, first_position)
+        publishes = self.build(0 if request.HasField("partition") else partitions)
+        if self._due is None and not request.HasField("deliver_at"):
+            return publishes
+        return [publish._replace(summary=summary_of(publish.batch)) for publish in publishes]
+
+    def add(self, request: pb.PublishRequest, partitions: int, first_position: int) -> None:
         """Add the records for a topic with this many partitions. Raises UnknownTopicError and those of `packing`."""
         stamp_ms = self._now_ms if self._due is None else self._due.wall_ms
         expiry = [expiry_at(max(self._now_ms, stamp_ms) + request.ttl_ms)] if request.ttl_ms else []
@@ -242,7 +246,7 @@ class PublishPacker:
                 f"{fixed}"
             )
         builders = self._topics.setdefault(request.topic, {})
-        for position, record in enumerate(request.records, self._records):
+        for position, record in enumerate(request.records, first_position):
             key = packing.key_of(record)
             if fixed is not None:
                 partition = fixed
@@ -255,7 +259,6 @@ class PublishPacker:
             positions.append(position)
             if record.timestamp_ms:
                 self._has_own_times = True
-        self._records += len(request.records)
 
     def build(self, partitions: int = 0) -> list[PartitionPublish]:
         """Return the batches. `partitions` becomes their `PartitionPublish.partitions`."""

@@ -4,10 +4,12 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
+from ottla.cluster.grpc_transport.call_memory import CALL_BYTES
 from ottla.cluster.limits.send_budget import SendBudget, UnreadResponsesError
 from ottla.cluster.listeners.grpc.calls import Call, Stream
 from ottla.cluster.listeners.grpc.handlers.messaging import stream_publish
 from ottla.cluster.listeners.grpc.handlers.messaging.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.handlers.messaging.get import GrpcGet
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.handlers.messaging.publish_conditional import GrpcPublishConditional
@@ -25,6 +27,7 @@ class GrpcMessaging:
         publish: GrpcPublish,
         atomic: GrpcPublishAtomic,
         conditional: GrpcPublishConditional,
+        get: GrpcGet,
         pull: GrpcPull,
         consume: GrpcConsume,
         read: GrpcRead,
@@ -35,6 +38,7 @@ class GrpcMessaging:
         self._publish = publish
         self._atomic = atomic
         self._conditional = conditional
+        self._get = get
         self._pull = pull
         self._consume = consume
         self._read = read
@@ -55,6 +59,19 @@ class GrpcMessaging:
     ) -> pb.PublishConditionalResponse:
         """Publish the records of one request unless their keys were written since a cursor."""
         return await self._conditional.publish(call.caller, request, call.time_remaining())
+
+    async def PublishAtomicConditional(
+        self, request: pb.PublishAtomicConditionalRequest, call: Call
+    ) -> pb.PublishAtomicConditionalResponse:
+        """Publish the records of one request in a transaction if its condition holds."""
+        return await self._atomic.publish_conditional(call.caller, request, call.time_remaining())
+
+    async def Get(self, request: pb.GetRequest, call: Call) -> pb.GetResponse:
+        """Return the latest record of a key."""
+        response = await self._get.get(call.caller, request, call.time_remaining())
+        if (size := response.ByteSize()) > CALL_BYTES:
+            self._unsent.reserve(call.caller.principal, call.peer()).release_after_task().resize_or_refuse(size)
+        return response
 
     async def StreamPublish(self, stream: Stream[pb.StreamPublishRequest, pb.StreamPublishResponse]) -> None:
         """Publish the records of many requests on one stream."""

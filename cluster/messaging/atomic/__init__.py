@@ -1,0 +1,1 @@
+"""PublishAtomic and PublishAtomicConditional: one transaction for a request. Start with `atomic_publish.py`."""

@@ -1,0 +1,84 @@
+"""Sends a Get from any node to the leader of the key's partition, and again until a leader has answered."""
+
+import asyncio
+from functools import partial
+from typing import NamedTuple
+
+from ottla.cluster.errors import OffsetNotAvailableError
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff, timeout_on_change
+from ottla.cluster.messaging.keys.get_leader import GET_KEY, GetKey, GetLeader, KeyState
+from ottla.cluster.messaging.reading.cursor import Coverage, Cursor
+from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.metadata_view import MetadataView
+from ottla.common.clock import Clock
+from ottla.kraft.metadata.errors import UnknownTopicError
+from ottla.kraft.metadata.required_level import require_level
+from ottla.records.key_partition import partition_for_key
+from ottla.records.record import Record
+
+SMALL_BYTES = 16 << 10
+CONCURRENT_LARGE = 8
+"""Thousands of small requests could fill a node with large answers. So a larger record is asked for a second time, by
+at most this many calls at once."""
+LARGE_ATTEMPT_S = 10.0
+LEADER_CHECK_S = 0.05
+
+
+class KeyAnswer(NamedTuple):
+    """The result of a Get."""
+
+    record: Record | None
+    partition: int
+    cursor: str
+
+
+class GetService:
+    """Finds the latest record of a key for a client of this node."""
+
+    def __init__(self, leader: GetLeader, peers: PeerRpc, metadata_view: MetadataView, clock: Clock) -> None:
+        """`leader` handles the partitions that this node leads."""
+        self._leaders = peers.register(GET_KEY, leader)
+        self._metadata_view = metadata_view
+        self._clock = clock
+        self._large_answers = asyncio.Semaphore(CONCURRENT_LARGE)
+
+    async def get(self, caller: Caller, topic: str, key: bytes, chosen: int | None, max_wait_s: float) -> KeyAnswer:
+        """Return a key's record, from the partition that the client has `chosen`, or else from that of the key.
+
+        Raises UnknownTopicError, KeyMayBeElsewhereError, KeyIndexFullError, and a retriable error after `max_wait_s`.
+        """
+        attempt = partial(self._attempt, caller, topic, key, chosen)
+        try:
+            return await retry_with_backoff(attempt, max_wait_s, max_pause_s=LEADER_CHECK_S)
+        except RetryTimeoutError as error:
+            raise OffsetNotAvailableError(f"the key's state is not known {error}") from None
+
+    async def _attempt(self, caller: Caller, topic: str, key: bytes, chosen: int | None, left_s: float) -> KeyAnswer:
+        began_ms, count = (
+            self._clock.wall_ms(),
+            len((await self._metadata_view.find_topic(topic, chosen or 0)).partitions),
+        )
+        require_level(self._metadata_view.image.metadata_level, "Get")
+        partition = partition_for_key(key, count) if chosen is None else chosen
+        if not 0 <= partition < count:
+            raise UnknownTopicError(f"{topic} has no partition {partition}: use a number from 0 to {count - 1}")
+        query = partial(GetKey, caller, topic, partition, key, chosen is None)
+        state = await self._ask(query, min(left_s, ATTEMPT_S), SMALL_BYTES)
+        if state.is_too_large:
+            async with asyncio.timeout(left_s), self._large_answers:
+                state = await self._ask(query, min(left_s, LARGE_ATTEMPT_S), None)
+        coverage = Coverage().narrowed_to(frozenset([key]))
+        cursor = Cursor(state.topic_id, False, {partition: state.position}, coverage, began_ms)
+        return KeyAnswer(state.record, partition, cursor.to_text())
+
+    async def _ask(self, query_with: partial[GetKey], timeout_s: float, max_bytes: int | None) -> KeyState:
+        # The leader waits for half of the time, so that its reason arrives.
+        query = query_with(int(timeout_s * 500), max_bytes)
+
+        def leader() -> int:
+            registration = self._metadata_view.image.partition(query.topic, query.partition)
+            return -1 if registration is None else registration.leader
+
+        async with timeout_on_change(leader, LEADER_CHECK_S):
+            return await self._leaders.call(leader(), query, timeout_s)

@@ -1,0 +1,150 @@
+"""Where the latest record of each key is, in the part of a partition's log that was read so far. Pure.
+
+Of two records with one key, the later one in the log counts, in whichever order their transactions end. Compaction
+keeps the same one. The keys of a transaction wait in a table of their own until its marker.
+
+The index has the digests of keys that compaction uses, and not the keys. So its caller compares the key of the record
+that it is led to. If two keys should ever have one digest, and compaction has purged that record, it has removed the
+other key's, too.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ottla.cluster.messaging.keys.key_table import KEY_BYTES, KeyTable
+from ottla.records.batch import BatchHeader
+from ottla.records.record import keyed_records
+from ottla.records.transactions import Marker
+from ottla.storage.compaction.latest_offsets import digest_of
+from ottla.storage.work_steps import Steps
+
+RECORDS_PER_STEP = 200
+TRANSACTION_BYTES = 400
+
+# A number in a table is an offset, followed by these bits.
+_HAS_VALUE, _IS_MISPLACED, _FLAG_BITS = 1, 2, 2
+
+
+class LatestRecord(NamedTuple):
+    """What the index knows about a key."""
+
+    offset: int
+    """Of its latest record that is neither aborted nor in an open transaction; -1 if there is none."""
+    has_value: bool
+    cursors: range
+    """The positions from which on a write of the key is news: they follow that record, and all aborted ones."""
+
+
+class _OpenTransaction:
+    __slots__ = ("end_offset", "first_offset", "table")
+
+    def __init__(self, first_offset: int) -> None:
+        self.first_offset = self.end_offset = first_offset
+        self.table = KeyTable()
+
+
+class KeyIndex:
+    """Takes the batches of a log in order. It may be asked only between two of them."""
+
+    def __init__(self, start_offset: int, is_misplaced: Callable[[bytes], bool] | None) -> None:
+        """`is_misplaced` says whether a key belongs in another partition. None: no key does."""
+        self.next_offset = start_offset
+        self.unreadable_offset = -1
+        """The last offset of the last batch that could not be decoded. It may have any key."""
+        self._is_misplaced = is_misplaced
+        self._decided = KeyTable()
+        self._open: dict[int, _OpenTransaction] = {}
+        """By producer id."""
+        self._open_keys = 0
+        self._aborted_end = 0
+        self._misplaced: bytes | None = None
+        """The digest of a misplaced key, which may have been deleted since. None only if no live key is misplaced."""
+
+    @property
+    def size_bytes(self) -> int:
+        """The memory that it takes."""
+        return KEY_BYTES * (self._decided.keys + self._open_keys) + TRANSACTION_BYTES * len(self._open)
+
+    def add_records(self, header: BatchHeader, data: bytes) -> Steps[None]:
+        """Add a batch, given its uncompressed records. Raises the errors of `keyed_records`."""
+        table, is_misplaced = self._decided, self._is_misplaced
+        if header.is_transactional and header.records_count:
+            transaction = self._open.setdefault(header.producer_id, _OpenTransaction(header.base_offset))
+            transaction.end_offset, table = header.next_offset, transaction.table
+        is_decided, counted_keys = table is self._decided, table.keys
+        try:
+            for count, (offset, key, has_value, _, _) in enumerate(keyed_records(header, data), 1):
+                if key is not None:
+                    digest, number = digest_of(key), offset << _FLAG_BITS | has_value
+                    if has_value and is_misplaced is not None and is_misplaced(key):
+                        number |= _IS_MISPLACED
+                        if is_decided:
+                            self._misplaced = digest
+                    table.raise_to(digest, number)
+                if not count % RECORDS_PER_STEP:
+                    self._open_keys += 0 if is_decided else table.keys - counted_keys
+                    counted_keys = table.keys
+                    yield
+        finally:
+            self._open_keys += 0 if is_decided else table.keys - counted_keys
+
+    def end_transaction(self, marker: Marker) -> Steps[None]:
+        """Add a transaction marker."""
+        if (transaction := self._open.pop(marker.producer.producer_id, None)) is None:
+            return
+        self._open_keys -= transaction.table.keys
+        if not marker.commit:
+            self._aborted_end = max(self._aborted_end, transaction.end_offset)
+            return
+        for portion in transaction.table.portions():
+            for digest, number in portion:
+                self._decided.raise_to(digest, number)
+                if number & _IS_MISPLACED:
+                    self._misplaced = digest
+            yield
+
+    def find_latest(self, digest: bytes, end_offset: int) -> LatestRecord | None:
+        """Return a key's state as of `end_offset` or later; None while a transaction from before that has written it.
+
+        Later transactions are not waited for, or a key that is always in one could never be read.
+        """
+        assert end_offset <= self.next_offset, "the index is behind"
+        number = self._decided.get(digest)
+        offset, last_cursor = -1 if number is None else number >> _FLAG_BITS, self.next_offset
+        for transaction in self._open.values():
+            if (written := transaction.table.get(digest)) is None:
+                continue
+            if transaction.first_offset < end_offset:
+                return None
+            if written >> _FLAG_BITS > offset:
+                last_cursor = min(last_cursor, written >> _FLAG_BITS)
+        first_cursor = max(offset + 1, min(self._aborted_end, last_cursor))
+        return LatestRecord(offset, bool(number and number & _HAS_VALUE), range(first_cursor, last_cursor + 1))
+
+    def find_misplaced(self, start_offset: int) -> Steps[int | None]:
+        """Return the offset of a key's latest record from `start_offset` on, if it has a value and is misplaced."""
+
+        def counts(number: int) -> bool:
+            return bool(number & _IS_MISPLACED) and number >> _FLAG_BITS >= start_offset
+
+        if self._misplaced is None:
+            return None
+        if (known := self._decided.get(self._misplaced)) is not None and counts(known):
+            return known >> _FLAG_BITS
+        for portion in self._decided.portions():
+            for digest, number in portion:
+                if counts(number):
+                    self._misplaced = digest
+                    return number >> _FLAG_BITS
+            yield
+        self._misplaced = None
+        return None
+
+    def forget_removed(self, start_offset: int, purged_offset: int) -> Steps[None]:
+        """Forget the keys whose records lie before the log's start, or are tombstones before `purged_offset`."""
+        # Such a tombstone must outrank the records of the key that are still undecided.
+        purged_offset = min([purged_offset, *(transaction.first_offset for transaction in self._open.values())])
+        first_tombstone = max(start_offset, purged_offset)
+        yield from self._decided.keep_only(
+            lambda number: number >> _FLAG_BITS >= (start_offset if number & _HAS_VALUE else first_tombstone)
+        )
