@@ -211,9 +211,10 @@ class ConditionalLeader:
             partition = self._produce.partition(caller, batches)
             partition.leader_in(leader_epoch)
             if (stored := partition.log.duplicate_of(header)) is not None:
-                if transaction is not None:
-                    return _Decision(append())
-                return await _repeated(partition, stored.first_offset, header, request.batch)
+                if transaction is None:
+                    return await _repeated(partition, stored.first_offset, header, request.batch)
+                # The log checks that the stored batch is the transaction's own, and appends nothing.
+                return _Decision(append())
             # This suspends only on its way to an error.
             await self._leaders.require_continuity(sent.topic, sent.partition, request.position, request.continuation)
             if isinstance(scan.match, EarlierAttempt):

@@ -80,6 +80,18 @@ async def publish_conditional(stage):
     await repeated(stage, lambda stub, limit_s: stub.PublishConditional(conditional, timeout=limit_s))
 
 
+async def publish_atomic_conditional(stage):
+    first, *others = KEYS
+    get = pb.GetRequest(topic=TARGET, key=first)
+    sent = pb.PublishAtomicConditionalRequest(
+        publish=request([first], has_id=False),
+        cursor=(await repeated(stage, lambda stub, limit_s: stub.Get(get, timeout=limit_s))).cursor,
+        others=[request(others[:2], has_id=False), request(others[2:], has_id=False, delay_ms=1000)],
+        request_id="id",
+    )
+    await repeated(stage, lambda stub, limit_s: stub.PublishAtomicConditional(sent, timeout=limit_s))
+
+
 async def producer(stage, **options):
     async with ottla.Producer(stage.bootstrap) as client:
         for key in KEYS:
@@ -148,6 +160,7 @@ WRITERS = {
     "PublishAtomic": publish_atomic,
     "PublishAtomic-without-id": partial(publish_atomic, has_id=False),
     "PublishConditional": publish_conditional,
+    "PublishAtomicConditional": publish_atomic_conditional,
     "Producer": producer,
     "Producer-delayed": partial(producer, delay=1),
     "transaction": transaction,

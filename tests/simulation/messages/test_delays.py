@@ -128,7 +128,7 @@ def when_due(death: Death, patch: pytest.MonkeyPatch) -> None:
     publish = PublishService.publish
 
     async def due(self: PublishService, *sent: Any) -> Any:
-        await death.here(self._node_id)
+        await death.here(self._metadata_view._node_id)
         return await publish(self, *sent)
 
     patch.setattr(PublishService, "publish", due)
@@ -152,7 +152,7 @@ def when_answered(death: Death, patch: pytest.MonkeyPatch) -> None:
 
     async def answered(self: PublishService, *sent: Any) -> Any:
         found = await publish(self, *sent)
-        await death.here(self._node_id)
+        await death.here(self._metadata_view._node_id)
         return found
 
     patch.setattr(PublishService, "publish", answered)
@@ -164,7 +164,7 @@ def when_said(death: Death, patch: pytest.MonkeyPatch) -> None:
 
     def said(self: PartitionDelivery, *sent: Any) -> None:
         done(self, *sent)
-        death.marks(self._context.publish._node_id)
+        death.marks(self._context.metadata_view._node_id)
 
     patch.setattr(PartitionDelivery, "_mark_finished", said)
 
