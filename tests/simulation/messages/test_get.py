@@ -174,10 +174,11 @@ async def test_a_grown_topic_needs_the_partition():
 async def test_a_batch_that_cannot_be_decoded_hides_only_earlier_records():
     async with running() as cluster:
         await put(cluster, KEY, "earlier")
-        batch = batch_of(cluster, KEY)
-        produce(cluster, seal(parse_header(batch), b"\xff" * (len(batch) - HEADER_BYTES)))
+        # A leader checks only the beginning of such a batch.
+        batch = batch_of(cluster, THIRD, KEY)
+        produce(cluster, seal(parse_header(batch), batch[HEADER_BYTES:-3]))
         await put(cluster, SECOND, "later")
-        assert "the batch that ends at offset 1 cannot be decoded" in await value_of(cluster, KEY)
+        assert "the batch that ends at offset 2 cannot be decoded" in await value_of(cluster, KEY)
         assert await value_of(cluster, SECOND) == "later"
 
 
