@@ -115,8 +115,7 @@ class BrokerLease:
         clock.on_compared.add(self.renew_soon)
         self.is_only_voter, self.has_damage, self.measure = is_only_voter, has_damage, measure
         self._controller, self._incarnation, self._metadata = controller, incarnation, metadata
-        self._now_ms = clock.now_ms
-        self._clock = clock
+        self._clock, self._now_ms = clock, clock.now_ms
         self._confirmations = FreshCall(self._read_index)
         self._heartbeat_interval_s = heartbeat_interval_ms / 1000
         self._session_timeout_ms, self._suspect_ms = session_timeout_ms, suspect_ms

@@ -161,8 +161,8 @@ async def check_row(node: SecuredNode, name: str, asks: Mapping[str, Ask]) -> No
     for case in cases:
         first = next(iter(case), TOPIC)
         exact = [allow(each, kind, NAMES[kind]) for kind, each in case.items()] + own_topics * (name in HOSTED)
-        # tests/simulation/messages/test_conditional.py takes this right away.
-        exact += [allow(Operation.READ, TOPIC, NAMES[TOPIC])] * (name == "PublishConditional")
+        # The tests of these calls in tests/simulation take this right away.
+        exact += [allow(Operation.READ, TOPIC, NAMES[TOPIC])] * name.endswith("Conditional")
         await node.set_acls(())
         offset = node.broker.image.offset
         for label, ask in asks.items():
