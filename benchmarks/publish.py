@@ -3,6 +3,8 @@
 Each load gets new clusters of three nodes, which are measured in turn. etcd and NATS JetStream take part if `etcd` and
 `nats-server` are on the PATH. etcd gets a `Put` for each record, and NATS has one stream with `sync_interval: always`,
 so that it fsyncs, too. The callers share one connection to each node; one stream or a batching publisher uses one node.
+
+`Get` reads random keys with values of 100 bytes, and is compared with a linearizable `Range` of etcd.
 """
 
 import argparse
@@ -29,23 +31,26 @@ from benchmarks.workloads import PARTITIONS, REPLICAS, create_topic
 OTTLA, KAFKA = "Ottla", "Apache Kafka"
 PEERS = {"etcd": ("etcd", "etcd", etcd_cluster), "NATS JetStream": ("nats-server", "nats", nats_cluster)}
 """The program, the API in benchmarks/callers, and the cluster of each system that is compared with gRPC."""
+FILL_RECORDS = 1000
+"""The size of the requests that store the keys for `Get`."""
 
 
 class Load(NamedTuple):
-    """A row of the table. The fields from `api` to `records` are options of benchmarks/callers/main.go."""
+    """A row of the table. The fields from `api` to `keys` are options of benchmarks/callers/main.go."""
 
     title: str
     api: str
     callers: int
     connections: int = 3
     records: int = 1
+    keys: int = 0
     partitions: int = PARTITIONS
     peers: Sequence[str] = ()
 
     @property
     def options(self) -> dict[str, object]:
         """The options for benchmarks/callers."""
-        return {name: getattr(self, name) for name in ("api", "callers", "connections", "records")}
+        return {name: getattr(self, name) for name in ("api", "callers", "connections", "records", "keys")}
 
 
 LOADS = {
@@ -55,6 +60,9 @@ LOADS = {
     # etcd has one log, so this is the closest comparison with it.
     "publish-64-one-log": Load("`Publish` to one partition, 64 callers", "publish", 64, partitions=1, peers=[*PEERS]),
     "conditional-64": Load("`PublishConditional`, 64 callers, and a `Read` for their cursor", "conditional", 64),
+    "atomic-conditional-64": Load("`PublishAtomicConditional` with one job, likewise", "atomic-conditional", 64),
+    "get-64": Load("`Get` among 10,000 keys, 64 callers", "get", 64, keys=10_000, peers=["etcd"]),
+    "get-64-million": Load("`Get` among a million keys, 64 callers", "get", 64, keys=1_000_000, peers=["etcd"]),
     "streams-64": Load("`StreamPublish`, 64 streams", "streams", 64),
     "streams-512": Load("`StreamPublish`, 512 streams", "streams", 512),
     "pipeline": Load("one stream, 512 requests in flight", "pipeline", 512, connections=1),
@@ -76,6 +84,12 @@ class Target(NamedTuple):
     addresses: str
     topic: str
     pids: Sequence[int]
+    side_topic: str = ""
+
+    @property
+    def options(self) -> dict[str, object]:
+        """The options for benchmarks/callers."""
+        return self.load.options | {"addresses": self.addresses, "topic": self.topic, "side-topic": self.side_topic}
 
 
 class Measurement(NamedTuple):
@@ -122,8 +136,7 @@ def run_program(program: Path, options: Mapping[str, object], pids: Sequence[int
 
 def run_callers(program: Path, target: Target, seconds: float) -> Measurement:
     """Run a load once. Raises CalledProcessError."""
-    options = target.load.options | {"addresses": target.addresses, "topic": target.topic, "seconds": seconds}
-    report, used_s = run_program(program, options, target.pids)
+    report, used_s = run_program(program, target.options | {"seconds": seconds}, target.pids)
     return Measurement(
         records_per_s=report["records"] / report["elapsed_s"],
         p50_ms=report["p50_ms"],
@@ -136,14 +149,18 @@ def run_callers(program: Path, target: Target, seconds: float) -> Measurement:
 @contextmanager
 def _ottla(version: Version, load: Load, folder: Path) -> Iterator[Target]:
     with version.running(folder) as (nodes, _):
-        topic = create_topic(AdminClient({"bootstrap.servers": nodes[0]["kafka"]}), load.partitions)
+        admin = AdminClient({"bootstrap.servers": nodes[0]["kafka"], "log_level": 0})
+        topic = create_topic(admin, load.partitions)
+        jobs = create_topic(admin, load.partitions) if load.api == "atomic-conditional" else ""
         addresses = ",".join(node["kafka" if load.api == "kafka" else "grpc"] for node in nodes)
-        yield Target(load, addresses, topic, [node["pid"] for node in nodes])
+        yield Target(load, addresses, topic, [node["pid"] for node in nodes], jobs)
 
 
 @contextmanager
 def _peer(name: str, load: Load, folder: Path) -> Iterator[Target]:
     _, api, new_cluster = PEERS[name]
+    if load.api == "get":
+        api += "-get"
     with closing(new_cluster(folder, REPLICAS)) as cluster:
         for node_id in range(1, REPLICAS + 1):
             cluster.start_node(node_id)
@@ -182,8 +199,11 @@ def measure(
             name: running.enter_context(system(load, Path(folder) / str(number)))
             for number, (name, system) in enumerate(systems.items())
         }
-        if load.partitions > PARTITIONS:
-            # The first write to a partition costs more, and the program's own warm-up reaches only some of them.
+        if load.keys:
+            for target in targets.values():
+                run_program(program, target.options | {"fill": FILL_RECORDS}, ())
+        if load.partitions > PARTITIONS or load.keys:
+            # The first call for a partition costs more, and the program's own warm-up reaches only some of them.
             for target in targets.values():
                 run_callers(program, target, seconds)
         measurements: dict[str, list[Measurement]] = {name: [] for name in targets}

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 // connect opens one client, and returns a function that makes a caller on it.
@@ -27,6 +26,10 @@ func connect(address string) func() caller {
 		shared = unaryCaller(dial(address))
 	case "conditional":
 		shared = conditionalCaller(dial(address))
+	case "atomic-conditional":
+		shared = atomicConditionalCaller(dial(address))
+	case "get":
+		shared = getCaller(dial(address))
 	case "streams":
 		conn := dial(address)
 		return func() caller { return streamCaller(conn) }
@@ -38,6 +41,8 @@ func connect(address string) func() caller {
 		shared = kafkaCaller(address)
 	case "etcd":
 		shared = etcdCaller(dial(address))
+	case "etcd-get":
+		shared = etcdGetCaller(dial(address))
 	case "nats":
 		shared = natsCaller(address)
 	default:
@@ -69,9 +74,8 @@ func unaryCaller(conn *grpc.ClientConn) caller {
 var cursor atomic.Value
 var reading sync.Once
 
-// conditionalCaller writes new keys. All callers take their cursor from one reader, which gets every record.
-func conditionalCaller(conn *grpc.ClientConn) caller {
-	client := pb.NewMessagingServiceClient(conn)
+// followCursor returns a function for the latest cursor. All callers share one reader, which gets every record.
+func followCursor(client pb.MessagingServiceClient) func() string {
 	reading.Do(func() {
 		stream := must(client.Read(context.Background(), &pb.ReadRequest{Topic: *topic, Start: pb.StartPosition_START_POSITION_LATEST}))
 		cursor.Store(must(stream.Recv()).Cursor)
@@ -81,8 +85,15 @@ func conditionalCaller(conn *grpc.ClientConn) caller {
 			}
 		}()
 	})
+	return func() string { return cursor.Load().(string) }
+}
+
+// conditionalCaller writes new keys.
+func conditionalCaller(conn *grpc.ClientConn) caller {
+	client := pb.NewMessagingServiceClient(conn)
+	latestCursor := followCursor(client)
 	return func(ctx context.Context, _ []byte) error {
-		request := &pb.PublishConditionalRequest{Publish: publishRequest([]byte(rand.Text())), Cursor: cursor.Load().(string)}
+		request := &pb.PublishConditionalRequest{Publish: publishRequest([]byte(rand.Text())), Cursor: latestCursor()}
 		_, err := client.PublishConditional(ctx, request)
 		return err
 	}
@@ -132,11 +143,13 @@ func kafkaCaller(address string) caller {
 
 func etcdCaller(conn *grpc.ClientConn) caller {
 	return func(ctx context.Context, key []byte) error {
-		// Fields 1 and 2 of etcd's PutRequest are the key and the value. Two fields do not justify its module.
-		request := &emptypb.Empty{}
-		request.ProtoReflect().SetUnknown(bytesField(bytesField(nil, 1, key), 2, value))
-		return conn.Invoke(ctx, "/etcdserverpb.KV/Put", request, &emptypb.Empty{}, grpc.WaitForReady(true))
+		_, err := callEtcd(ctx, conn, "Put", etcdPut(key, value))
+		return err
 	}
+}
+
+func etcdPut(key, value []byte) []byte {
+	return bytesField(bytesField(nil, 1, key), 2, value)
 }
 
 func bytesField(message []byte, number protowire.Number, content []byte) []byte {

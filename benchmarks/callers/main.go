@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	api         = flag.String("api", "publish", "publish, conditional, streams, pipeline, batching, kafka, etcd or nats")
+	api         = flag.String("api", "publish", "publish, conditional, atomic-conditional, get, streams, pipeline, batching, kafka, etcd, etcd-get or nats")
 	addresses   = flag.String("addresses", "", "of the nodes, separated by commas")
 	topic       = flag.String("topic", "", "it must exist, except in NATS")
 	callers     = flag.Int("callers", 1, "each waits for a response before its next request")
@@ -104,6 +104,10 @@ func openLoop(senders []caller, duration time.Duration) *results {
 	return measured
 }
 
+func percentileMs(sorted []time.Duration, percent int) float64 {
+	return sorted[min(len(sorted)*percent/100, len(sorted)-1)].Seconds() * 1000
+}
+
 func check(err error) {
 	if err != nil {
 		log.Fatal(err)
@@ -126,6 +130,14 @@ func main() {
 	}
 	if *workAPI != "" {
 		measureWorkers(nodes)
+		return
+	}
+	if *fill > 0 {
+		storeKeys(nodes)
+		return
+	}
+	if *kill > 0 {
+		measureFirstGet(nodes)
 		return
 	}
 	for connection := range min(*connections, *callers) {
@@ -151,8 +163,8 @@ func main() {
 	check(json.NewEncoder(os.Stdout).Encode(map[string]any{
 		"records":    accepted * *records,
 		"elapsed_s":  elapsed.Seconds(),
-		"p50_ms":     measured.latencies[accepted/2].Seconds() * 1000,
-		"p99_ms":     measured.latencies[accepted*99/100].Seconds() * 1000,
+		"p50_ms":     percentileMs(measured.latencies, 50),
+		"p99_ms":     percentileMs(measured.latencies, 99),
 		"statuses":   measured.statuses,
 		"per_second": measured.perSecond,
 		"starting_s": measured.starting.Seconds(),

@@ -15,12 +15,19 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go", "linux")]
 
 
 def test_each_api_of_the_benchmark_runs(tmp_path: Path) -> None:
-    loads, file = {"publish-1", "streams-64", "pipeline", "batching", "kafka-6"}, tmp_path / "measurements.json"
+    loads = {"publish-1", "atomic-conditional-64", "get-64", "streams-64", "pipeline", "batching", "kafka-6"}
+    file = tmp_path / "measurements.json"
     command = [sys.executable, "-m", "benchmarks.publish", *loads, "--runs=1", "--seconds=0.5", f"--json={file}"]
     table = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
     rows = [row for row in json.loads(file.read_text("utf-8")) if row["system"] == "Ottla"]
     assert {row["load"] for row in rows if row["records_per_s"]} == loads
     assert table.count("| Ottla |") == len(loads)
+
+
+def test_the_benchmark_of_the_first_get_runs() -> None:
+    command = [sys.executable, "-m", "benchmarks.first_get", "--runs=1", "--keys=5000"]
+    output = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
+    assert output.splitlines()[-1].startswith("| until `Get` answers |")
 
 
 def test_the_benchmark_of_overload_runs() -> None:
