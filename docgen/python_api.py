@@ -27,8 +27,8 @@ code. For an introduction, see [clients](../python/clients.md), [handlers](../py
 
 SECTIONS = {
     "Clients": "Producer Transaction Delivery RecordMetadata Consumer ConsumerRecord TopicPartition OffsetAndMetadata "
-    "OffsetSpec RebalanceListener Table Admin ClientConfig",
-    "Blocking clients": "sync.Producer sync.Transaction sync.Consumer sync.Table sync.Admin",
+    "OffsetSpec RebalanceListener State Change Table Admin ClientConfig",
+    "Blocking clients": "sync.Producer sync.Transaction sync.Consumer sync.State sync.Table sync.Admin",
     "Apps and handlers": "App Router Message Depends Ack Acknowledgment Retry Exponential RetryTopics RetryLater "
     "DeadLetter Drop PartialFailure DeadLetters dead_letters.open_dead_letters.OpenDeadLetters",
     "Databases and schemas": "database.Database database.Inbox database.Outbox database.DeadLetterTable django.Inbox "

@@ -62,6 +62,8 @@ if TYPE_CHECKING:
     from ottla.client.records import TopicPartition as TopicPartition
     from ottla.client.security.client_config import ClientConfig as ClientConfig
     from ottla.client.security.client_settings import ClientConfigError as ClientConfigError
+    from ottla.client.state.change import Change as Change
+    from ottla.client.state.state import State as State
     from ottla.client.table.table import Table as Table
     from ottla.client.transactions.transaction import Transaction as Transaction
     from ottla.dead_letters.dead_letters import DeadLetters as DeadLetters
@@ -85,6 +87,7 @@ _HOMES = {
     "AuthenticationError": "ottla.client.errors",
     "BrokerError": "ottla.client.errors",
     "BufferFullError": "ottla.client.errors",
+    "Change": "ottla.client.state.change",
     "ClaimCheckError": "ottla.client.errors",
     "ClientConfig": "ottla.client.security.client_config",
     "ClientConfigError": "ottla.client.security.client_settings",
@@ -121,6 +124,7 @@ _HOMES = {
     "Retry": "ottla.retries.core.policy",
     "RetryLater": "ottla.app.handlers.errors",
     "RetryTopics": "ottla.retries.core.retry_topics",
+    "State": "ottla.client.state.state",
     "Table": "ottla.client.table.table",
     "TlsError": "ottla.client.errors",
     "TopicPartition": "ottla.client.records",

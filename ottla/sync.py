@@ -10,7 +10,8 @@ supports only one loop (grpc/grpc#25364). Their methods may be called from any t
 from ottla.client.blocking.admin import Admin
 from ottla.client.blocking.consumer import Consumer
 from ottla.client.blocking.producer import Producer
+from ottla.client.blocking.state import State
 from ottla.client.blocking.table import Table
 from ottla.client.blocking.transaction import Transaction
 
-__all__ = ["Admin", "Consumer", "Producer", "Table", "Transaction"]
+__all__ = ["Admin", "Consumer", "Producer", "State", "Table", "Transaction"]

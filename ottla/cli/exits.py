@@ -1,6 +1,6 @@
 """Turns errors into one line on standard error and an exit code.
 
-Exit codes: 0 success, 1 failure, 2 wrong usage, 130 interrupted.
+Exit codes: 0 success, 1 failure, 2 wrong usage, 130 interrupted. A command's help names any others.
 """
 
 import errno

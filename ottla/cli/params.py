@@ -1,7 +1,9 @@
 """The options that all commands share, and parsers of their values. An invalid one exits with usage help."""
 
+import base64
 import os
 from collections.abc import Sequence
+from enum import StrEnum
 from typing import Annotated
 
 import typer
@@ -33,6 +35,33 @@ Bootstrap = Annotated[
 ]
 DEFAULT_BOOTSTRAP = cluster_view.DEFAULT_BOOTSTRAP
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+
+
+class KeyFormat(StrEnum):
+    """How KEY is written."""
+
+    TEXT = "text"
+    HEX = "hex"
+    BASE64 = "base64"
+
+
+KeyFormatOption = Annotated[KeyFormat, typer.Option(help="How KEY is written.")]
+
+
+def key_bytes(text: str, key_format: KeyFormat) -> bytes:
+    """Parse the argument KEY. Raises BadParameter."""
+    try:
+        match key_format:
+            case KeyFormat.TEXT:
+                return os.fsencode(text)
+            case KeyFormat.HEX:
+                return bytes.fromhex(text)
+            case KeyFormat.BASE64:
+                return base64.b64decode(text, validate=True)
+    except ValueError as error:
+        raise typer.BadParameter(
+            f"{text!r} is not {key_format} ({error}): correct it, or choose another --key-format", param_hint="KEY"
+        ) from None
 
 
 def parse_assignments(option: str, assignments: Sequence[str]) -> dict[str, str]:

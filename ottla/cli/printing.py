@@ -1,4 +1,4 @@
-"""Formats records for `ottla consume`."""
+"""Formats records for `ottla consume` and `ottla get`."""
 
 import re
 import sys
@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, BinaryIO
 
 import msgspec
+import typer
 
 from ottla.cli.protobuf_values import ProtobufValues
 from ottla.cli.terminal import for_output
@@ -45,6 +46,14 @@ class Printer:
             ]
         self._out.write(b"".join(parts))
         self._out.flush()
+
+
+def chosen_printer(out: BinaryIO, form: str, protobuf: ProtobufValues | None) -> Printer:
+    """Return the printer for a command's options. Raises BadParameter."""
+    try:
+        return Printer(out, form, protobuf)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--format") from None
 
 
 def _decoded(record: ConsumerRecord, protobuf: ProtobufValues) -> dict[str, Any]:

@@ -198,7 +198,7 @@ def consume(
 
     Examples: ottla consume orders --from-beginning -e; ottla consume orders -o -10 -f '%o %k %v\\n'
     """
-    from ottla.cli.printing import Printer
+    from ottla.cli.printing import chosen_printer
     from ottla.cli.reading import Filter, Reading
 
     if sum((from_beginning or bool(group), bool(offset), bool(timestamp))) > 1:
@@ -210,10 +210,7 @@ def consume(
         raise typer.BadParameter("--group cannot be combined with --partition: the group assigns the partitions")
     start = "earliest" if from_beginning else _start(offset, timestamp)
     protobuf = chosen_values(proto, proto_path, message)
-    try:
-        printer = Printer(sys.stdout.buffer, "json" if json else format_, protobuf)
-    except ValueError as error:
-        raise typer.BadParameter(str(error), param_hint="--format") from None
+    printer = chosen_printer(sys.stdout.buffer, "json" if json else format_, protobuf)
     try:
         record_filter = Filter(key, grep, protobuf.searched_text if protobuf else bytes)
     except re.error as error:

@@ -1,8 +1,5 @@
 """`ottla topics trace`: shows the latest records of a key, and their state in each group."""
 
-import base64
-import os
-from enum import StrEnum
 from typing import Annotated, Any
 
 import typer
@@ -22,18 +19,10 @@ VALUE_CHARACTERS, FAILURE_CHARACTERS = 60, 200
 """How much is printed. --json has all of it."""
 
 
-class KeyFormat(StrEnum):
-    """How KEY is written."""
-
-    TEXT = "text"
-    HEX = "hex"
-    BASE64 = "base64"
-
-
 def trace(
     topic: Topic,
     key: Annotated[str, typer.Argument(metavar="KEY")],
-    key_format: Annotated[KeyFormat, typer.Option(help="How KEY is written.")] = KeyFormat.TEXT,
+    key_format: params.KeyFormatOption = params.KeyFormat.TEXT,
     group: Annotated[
         list[str] | None,
         typer.Option(
@@ -69,7 +58,7 @@ def trace(
         raise typer.BadParameter(
             f"each partition has its own offset {before_offset}: add --partition", param_hint="--before-offset"
         )
-    key_bytes = _key_bytes(key, key_format)
+    key_bytes = params.key_bytes(key, key_format)
     traced = runner.ask_admin(
         bootstrap,
         lambda admin: admin.trace_key(
@@ -86,21 +75,6 @@ def trace(
         reports.print_json(as_json(traced))
     else:
         print_trace(traced)
-
-
-def _key_bytes(text: str, key_format: KeyFormat) -> bytes:
-    try:
-        match key_format:
-            case KeyFormat.TEXT:
-                return os.fsencode(text)
-            case KeyFormat.HEX:
-                return bytes.fromhex(text)
-            case KeyFormat.BASE64:
-                return base64.b64decode(text, validate=True)
-    except ValueError as error:
-        raise typer.BadParameter(
-            f"{text!r} is not {key_format} ({error}): correct it, or choose another --key-format", param_hint="KEY"
-        ) from None
 
 
 def as_json(traced: KeyTrace) -> dict[str, Any]:

@@ -208,6 +208,12 @@ class ClusterView:
         finally:
             done.set_result(None)
 
+    async def require(self, topic: str) -> None:
+        """Update a topic. Raises NoBrokerError, and BrokerError if it does not exist."""
+        await self.refresh([topic])
+        if topic not in self.topics:
+            raise self.errors.get(topic) or NoBrokerError(f"the metadata of topic {topic} is not known yet")
+
     async def refresh_if_changed(self) -> None:
         """Update the known topics if the metadata has changed. Finding that out costs the same for any number of
         partitions. Raises NoBrokerError.

@@ -228,13 +228,7 @@ class RecordAccumulator:
         """Update the metadata of a topic. Raises BrokerError if it does not exist, NoBrokerError."""
         # Every first record of a topic comes here.
         self._background.check_started()
-
-        async def refresh() -> None:
-            await self._view.refresh([topic])
-            if topic not in self._view.topics:
-                raise self._view.errors.get(topic) or NoBrokerError(f"the metadata of topic {topic} is not known yet")
-
-        await self._retry_until_max_block(refresh)
+        await self._retry_until_max_block(lambda: self._view.require(topic))
 
     async def _retry_until_max_block(self, attempt: Callable[[], Awaitable[object]]) -> None:
         await Backoff(METADATA_PAUSE_S).retry(attempt, self.max_block_s)

@@ -75,6 +75,9 @@ with ottla.sync.Consumer(config, group_id=topic, auto_offset_reset="earliest") a
         values += [record.value for record in consumer.poll(1)]
     consumer.commit()
 assert values == [large, b"small"]
+with ottla.sync.State(topic, config, allow_expiry=True) as state:
+    state.update(b"key", lambda _: ottla.Change(large).send(topic, b"timer", delay="1h"))
+    assert state.get(b"key") == large
 """
 CLIENT_CERTIFICATE = """
 import pathlib, ssl, time

@@ -10,6 +10,7 @@ SECTIONS = {
         "topics": "topics:app",
         "produce": "records:produce",
         "consume": "records:consume",
+        "get": "get:get",
         "groups": "groups:app",
         "scheduled": "scheduled:app",
         "cluster": "cluster:cluster_app",

@@ -7,6 +7,7 @@ import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
+from ottla.client.delayed.sender import plain_record
 from ottla.client.errors import BrokerError
 from ottla.client.randomness import new_random
 from ottla.client.records import copied_parts
@@ -26,10 +27,7 @@ PAUSE_S = 0.05
 
 def new_record(value: bytes | None, key: bytes | None, headers: Sequence[Header]) -> log_pb2.Record:
     """Return a record as `Producer.send` would send it."""
-    key, value, headers = copied_parts(key, value, headers, keep_ottla_headers=False)
-    return log_pb2.Record(
-        key=key, value=value, headers=[log_pb2.Header(key=name, value=data) for name, data in headers]
-    )
+    return plain_record(*copied_parts(key, value, headers, keep_ottla_headers=False))
 
 
 async def schedule(

@@ -9,8 +9,16 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ottla.client.claim_checks.claim_check import HEADER, VERSION, ClaimCheck, ValueAndHeaders, accepted_claim_check
+from ottla.client.claim_checks.claim_check import (
+    HEADER,
+    VERSION,
+    ClaimCheck,
+    ValueAndHeaders,
+    accepted_claim_check,
+    has_claim_check,
+)
 from ottla.client.errors import ClaimCheckError, NoValueStoreError, RecordTooLargeError
+from ottla.client.records import ConsumerRecord
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.client_settings import ClaimCheckSettings, ClientConfigError
 from ottla.common.cpu_threads import run_in_cpu_thread
@@ -66,6 +74,13 @@ class ValueStore:
             return accepted_claim_check(topic, record, self.max_bytes)
         except (ValueError, msgspec.DecodeError, UnknownFormatError) as error:
             raise ClaimCheckError(f"the claim check is refused: {error}") from None
+
+    async def resolved(self, record: ConsumerRecord) -> ConsumerRecord:
+        """Return a record as its producer has sent it. Raises ClaimCheckError."""
+        if not has_claim_check(record):
+            return record
+        value, headers = await self.download(record.topic, record)
+        return record._replace(value=value, headers=headers)
 
     async def download(
         self, topic: str, record: ValueAndHeaders, *, needs_folder: bool = True

@@ -14,7 +14,15 @@ from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
-from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerError, UnknownOutcomeError, plain_reason
+from ottla.client.errors import (
+    UNREACHABLE,
+    BrokerError,
+    ClientError,
+    NoBrokerError,
+    UnknownOutcomeError,
+    is_refusal,
+    plain_reason,
+)
 from ottla.client.pushback import pushback_s
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.common.callbacks import Callbacks
@@ -225,8 +233,7 @@ class DelayedSender:
             try:
                 return await stub.Publish(request, timeout=timeout_s)
             except grpc.aio.AioRpcError as error:
-                is_unread = plain_reason(error) == "connection refused" or pushback_s(error) > 0
-                in_doubt |= error.code() in MAYBE_STORED and not is_unread
+                in_doubt |= may_be_stored(error)
                 raise
 
         while True:
@@ -254,24 +261,34 @@ class DelayedSender:
             self._forget(batch)
 
 
+def may_be_stored(error: grpc.aio.AioRpcError) -> bool:
+    """Return whether a failed attempt to publish may have stored its records, or may still do so."""
+    # A node's own message may tell of a connection that another node has refused.
+    is_unread = (plain_reason(error) == "connection refused" and not is_refusal(error)) or pushback_s(error) > 0
+    return error.code() in MAYBE_STORED and not is_unread
+
+
 def _request_of(together: Sequence[_Sent]) -> pb.PublishRequest:
     first = together[0].record
-    records = [_plain(sent.record) for sent in together]
+    records = [plain_record(each.key, each.value, each.headers, each.timestamp_ms) for each, _, _ in together]
     request = pb.PublishRequest(topic=first.topic, records=records, request_id=uuid4().hex, partition=first.partition)
-    _set_due(request, first.due)
+    set_due(request, first.due)
     return request
 
 
-def _plain(record: NewDelayed) -> log_pb2.Record:
+def plain_record(
+    key: bytes | None, value: bytes | None, headers: Sequence[Header], timestamp_ms: int | None = None
+) -> log_pb2.Record:
+    """Return a record for the messaging API."""
     return log_pb2.Record(
-        key=record.key,
-        value=record.value,
-        headers=[log_pb2.Header(key=key, value=value) for key, value in record.headers],
-        timestamp_ms=record.timestamp_ms or 0,
+        key=key,
+        value=value,
+        headers=[log_pb2.Header(key=name, value=data) for name, data in headers],
+        timestamp_ms=timestamp_ms or 0,
     )
 
 
-def _set_due(request: pb.PublishRequest, due: DeliveryTime) -> None:
+def set_due(request: pb.PublishRequest, due: DeliveryTime) -> None:
     """Set the delay or time. A delay is measured by the node's clock, which may be more accurate."""
     if due.delay_s is not None and due.delay_s * 1000 <= DELAY_MS_MAX:
         request.delay_ms = int(due.delay_s * 1000)

@@ -19,7 +19,6 @@ refused while the key has a value anywhere else.
 """
 
 import asyncio
-import inspect
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import asynccontextmanager, suppress
 from typing import Self
@@ -27,14 +26,7 @@ from weakref import WeakValueDictionary
 
 from ottla.client.background import Background
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import (
-    ClientError,
-    ClosedError,
-    DeliveryTimeoutError,
-    MisplacedKeyError,
-    NoBrokerError,
-    UnknownOutcomeError,
-)
+from ottla.client.errors import ClientError, ClosedError, DeliveryTimeoutError, MisplacedKeyError, NoBrokerError
 from ottla.client.forks import process
 from ottla.client.randomness import new_random
 from ottla.client.records import TopicPartition, no_bytes
@@ -43,6 +35,7 @@ from ottla.client.table.conditional_write import ConditionalWrite
 from ottla.client.table.holds import describe_hold
 from ottla.client.table.reader import OUT_OF_RANGE, TableReader
 from ottla.client.table.state import TableState, Update, misplaced_key
+from ottla.client.table.updates import check_function, check_timeout, checked_key, unknown_outcome
 from ottla.client.table.watcher import Watcher
 from ottla.errors import ErrorCode
 from ottla.records.key_partition import partition_for_key
@@ -75,8 +68,7 @@ class Table(Mapping[bytes, bytes]):
     def __init__(
         self, topic: str, bootstrap: BootstrapOrConfig = None, *, timeout_s: float = 60, allow_expiry: bool = False
     ) -> None:
-        if not timeout_s > 0:
-            raise ClientError(f"timeout_s is {timeout_s!r}: use a positive number of seconds")
+        check_timeout(timeout_s)
         self._topic = topic
         self._timeout_s = timeout_s
         self._rng = new_random()
@@ -135,11 +127,11 @@ class Table(Mapping[bytes, bytes]):
 
     def __getitem__(self, key: bytes) -> bytes:
         state = self._state()
-        self._check_readable(state, _checked_key(key))
+        self._check_readable(state, checked_key(key))
         return state.values[key]
 
     def __contains__(self, key: object) -> bool:
-        return _checked_key(key) in self._state().values
+        return checked_key(key) in self._state().values
 
     def __len__(self) -> int:
         return len(self._state().values)
@@ -215,12 +207,8 @@ class Table(Mapping[bytes, bytes]):
             MisplacedKeyError: Another producer has put the key into another partition than `update` writes it to.
         """
         self._check_usable()
-        if not callable(function) or inspect.iscoroutinefunction(function):
-            raise TypeError(
-                f"update cannot call {function!r:.60}: pass a plain function (not `async def`) that takes the old "
-                "value and returns the new one, such as `lambda old: b'new'`"
-            )
-        lock, update = self._locks.setdefault(_checked_key(key), asyncio.Lock()), Update()
+        check_function(function)
+        lock, update = self._locks.setdefault(checked_key(key), asyncio.Lock()), Update()
         try:
             limit = self._time_limit(DeliveryTimeoutError, f"has not updated the key {key!r:.60}", update)
             async with limit, lock, self._slots_of(key):
@@ -228,10 +216,7 @@ class Table(Mapping[bytes, bytes]):
         except Exception as error:
             if not update.may_be_stored:
                 raise
-            raise UnknownOutcomeError(
-                f"the update of the key {key!r:.60} in {self._topic} may or may not be stored, now or later, so "
-                f"repeating it may apply it twice: {error}"
-            ) from error
+            raise unknown_outcome(self._topic, key, error) from error
 
     def _slots_of(self, key: bytes) -> asyncio.Semaphore:
         count = self._partition_count(self._reader.state)
@@ -372,9 +357,3 @@ class Table(Mapping[bytes, bytes]):
                 await self._reader.wait_until(has_arrived)
                 return
         await self._reader.refresh()
-
-
-def _checked_key(key: object) -> bytes:
-    if not isinstance(key, bytes):
-        raise TypeError(f"the key {key!r:.60} is {type(key).__name__}, but a table's keys are bytes, such as b'12A'")
-    return key

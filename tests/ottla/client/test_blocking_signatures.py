@@ -10,12 +10,14 @@ import ottla
 from ottla import sync
 
 PAIRS = [(ottla.Producer, sync.Producer), (ottla.Consumer, sync.Consumer), (ottla.Admin, sync.Admin)]
+PAIRS += [(ottla.State, sync.State)]
 OTHERWISE = {
     "Producer": {"start", "stop", "send", "may_be_too_large", "largest_value", "store_if_large"}
     | {"knows", "learn_of", "send_now", "checked_size", "check_fits", "buffer_full", "trouble"},
     "Consumer": {"start", "stop", "with_placeholders", "following_controls", "poll_for_loop", "rewind_last_poll"}
     | {"check_has_source", "position_in_topic"},
     "Admin": set(),
+    "State": {"start", "stop"},
 }
 """The constructor starts a client and `close` stops it; `send` returns another kind of future; the rest is internal."""
 

@@ -201,3 +201,17 @@ def test_the_page(
     assert "20000000" in capsys.readouterr().out.splitlines()
     subprocess.run(expire.split(), check=True)
     assert run(consume) == re.sub(r"/[0-9a-f]{32}", "/", printed)
+
+
+def test_a_state_reads_and_writes_large_values(config: ottla.ClientConfig, ottla_cluster: Cluster, topic: str) -> None:
+    jobs = ottla_cluster.topic(configs={"max.message.bytes": LIMIT})
+    with sync.State(topic, config, allow_expiry=True) as state:
+        state.update(b"k", lambda _: LARGE)
+        state.update(b"k", lambda old: ottla.Change(old and old[::-1]).send(jobs, old))
+        assert state.get(b"k") == LARGE[::-1]
+    assert read(config, jobs, 1)[0].value == LARGE
+    with (
+        sync.State(topic, ottla_cluster.grpc, allow_expiry=True) as state,
+        pytest.raises(ottla.ClaimCheckError, match=r"set claim\.check\.url"),
+    ):
+        state.update(b"k", lambda old: old and old + b"!")

@@ -3,6 +3,7 @@
 import asyncio
 from collections import defaultdict
 from functools import partial
+from itertools import batched
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
@@ -125,6 +126,19 @@ async def table(stage):
             await values.update(key, lambda count: b"%d" % (int(count or 0) + 1))
 
 
+async def state(stage, **options):
+    """With options, half of the records follow from the others."""
+    async with ottla.State(TARGET, stage.bootstrap) as values:
+        for key, other in batched(KEYS, 2, strict=True):
+            if options:
+                await values.update(
+                    key, lambda _, other=other: ottla.Change(b"1").send(TARGET, b"1", key=other, **options)
+                )
+            else:
+                for each in (key, other):
+                    await values.update(each, lambda count: b"%d" % (int(count or 0) + 1))
+
+
 async def outbox(stage):
     def without_thread(_loop, _threads, function, *arguments):
         return asyncio.sleep(0, function(*arguments))
@@ -167,6 +181,9 @@ WRITERS = {
     "sync": blocking,
     "app-send": app_send,
     "Table": table,
+    "State": state,
+    "State-with-job": partial(state, delay=None),
+    "State-with-timer": partial(state, delay=1),
     "outbox": outbox,
     "produce": command,
     "topics-copy": copy,
