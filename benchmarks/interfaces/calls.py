@@ -9,7 +9,7 @@ from typing import Any
 import httpx
 from google.protobuf import json_format
 
-from benchmarks.interfaces.trial import Trial, new_name
+from benchmarks.interfaces.trial import PARTITIONS, Trial, new_name
 from ottla.common.concurrency import run_until_first_ends
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
@@ -90,6 +90,35 @@ async def publish_conditional(trial: Trial, *, over_http: bool = False) -> None:
             for key in trial.new_keys():
                 publish = _request(trial, topic, [key], request_id=new_name())
                 await call("PublishConditional", pb.PublishConditionalRequest(publish=publish, cursor=last.cursor))
+
+
+async def get(trial: Trial, *, over_http: bool = False) -> None:
+    """Read one key after another. The time begins when the partitions have their indexes."""
+    async with _caller(trial, over_http=over_http) as call:
+        for partition in range(PARTITIONS):
+            await call("Get", pb.GetRequest(topic=trial.filled, key=b"warm-up", partition=partition))
+        with trial.timed():
+            for key in trial.new_keys():
+                assert (await call("Get", pb.GetRequest(topic=trial.filled, key=key))).HasField("record")
+
+
+async def change_with_job(trial: Trial, *, over_http: bool = False) -> None:
+    """Read one new key after another, and write it together with a job."""
+    topic, jobs = [await asyncio.to_thread(trial.new_topic) for _ in range(2)]
+    async with _caller(trial, over_http=over_http) as call:
+
+        async def change(key: bytes) -> None:
+            cursor = (await call("Get", pb.GetRequest(topic=topic, key=key))).cursor
+            publish, job = _request(trial, topic, [key]), _request(trial, jobs, [key])
+            request = pb.PublishAtomicConditionalRequest(
+                publish=publish, cursor=cursor, others=[job], request_id=new_name()
+            )
+            await call("PublishAtomicConditional", request)
+
+        await change(b"warm-up")
+        with trial.timed():
+            for key in trial.new_keys():
+                await change(key)
 
 
 async def pull(trial: Trial, *, over_http: bool = False, batch: int = 1, workers: int = 1) -> None:

@@ -39,6 +39,14 @@ def produce(trial: Trial, *, with_kcat: bool = False) -> None:
             subprocess.run(kcat if with_kcat else _ottla(trial, "produce", topic, "-k", ":", "-f", file), check=True)
 
 
+def get(trial: Trial) -> None:
+    """Print the value of one key, whose partition has its index. The time includes the start."""
+    command = _ottla(trial, "get", trial.filled, trial.new_keys()[0].decode())
+    subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+    with trial.timed():
+        subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
+
+
 def consume(trial: Trial, *options: str) -> None:
     """Print the records of a topic."""
     _time_output(trial, _ottla(trial, "consume", trial.filled, "--from-beginning", "-n", str(trial.count), *options))

@@ -7,7 +7,7 @@ import aiokafka
 import confluent_kafka
 
 import ottla
-from benchmarks.interfaces.trial import LIBRDKAFKA_QUEUE, Trial, new_name
+from benchmarks.interfaces.trial import LIBRDKAFKA_QUEUE, PARTITIONS, Trial, new_name
 from ottla import sync
 
 WARM_UP = b"warm-up"
@@ -156,6 +156,48 @@ def update_table_blocking(trial: Trial) -> None:
         with trial.timed():
             for key in trial.new_keys():
                 table.update(key, lambda _: trial.value)
+
+
+async def get(trial: Trial) -> None:
+    """Read one key after another. The time begins when the partitions have their indexes."""
+    async with ottla.State(trial.filled, trial.access) as state:
+        for partition in range(PARTITIONS):
+            await state.get(WARM_UP, partition=partition)
+        with trial.timed():
+            for key in trial.new_keys():
+                assert await state.get(key) == trial.value
+
+
+def get_blocking(trial: Trial) -> None:
+    """Do the same as `get`."""
+    with sync.State(trial.filled, trial.access) as state:
+        for partition in range(PARTITIONS):
+            state.get(WARM_UP, partition=partition)
+        with trial.timed():
+            for key in trial.new_keys():
+                assert state.get(key) == trial.value
+
+
+async def update_state(trial: Trial, *, with_job: bool = False, at_once: bool = False) -> None:
+    """Write each key with a compare-and-set."""
+    topic, jobs = [await asyncio.to_thread(trial.new_topic) for _ in range(2)]
+    result = ottla.Change(trial.value).send(jobs, trial.value) if with_job else trial.value
+    async with ottla.State(topic, trial.access) as state:
+        await state.update(WARM_UP, lambda _: result)
+        updates = [state.update(key, lambda _: result) for key in trial.new_keys()]
+        with trial.timed():
+            for update in [asyncio.gather(*updates)] if at_once else updates:
+                await update
+
+
+def update_state_blocking(trial: Trial) -> None:
+    """Do the same as `update_state` with a job, for one key after another."""
+    change = ottla.Change(trial.value).send(trial.new_topic(), trial.value)
+    with sync.State(trial.new_topic(), trial.access) as state:
+        state.update(WARM_UP, lambda _: change)
+        with trial.timed():
+            for key in trial.new_keys():
+                state.update(key, lambda _: change)
 
 
 async def transact(trial: Trial) -> None:
