@@ -5,7 +5,8 @@ import re
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -34,6 +35,12 @@ def blocks(page: Path, language: str) -> list[str]:
     code = re.findall(rf"^```{language}\n(.*?)^```", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)
     assert code, language
     return code
+
+
+def readme_command(built: Programs, name: str) -> str:
+    """Return the further commands of an example's README that contain a name."""
+    (command,) = (block for block in blocks(built.folder / "README.md", "bash") if name in block)
+    return command
 
 
 def build(language: str, root: Path) -> Programs:
@@ -85,6 +92,19 @@ def working(programs: Programs, arguments: Sequence[str], output: Path, count: i
     finally:
         for worker in workers:
             worker.kill()
+
+
+def errors(*outputs: Path) -> str:
+    """Return what the workers of these outputs have written to standard error."""
+    return "".join(output.with_suffix(".errors").read_text("utf-8")[-2000:] for output in outputs)
+
+
+def wait_until(condition: Callable[[], object], *outputs: Path) -> None:
+    """Wait for a condition, or fail with the errors of the workers."""
+    deadline_s = time.monotonic() + LIMIT_S
+    while not condition():
+        assert time.monotonic() < deadline_s, errors(*outputs)
+        time.sleep(0.05)
 
 
 def input_lines(numbers: range) -> str:

@@ -16,7 +16,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.sync import Admin, Producer
 from ottla.v1.messaging_pb2 import ReadRequest
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
-from tests.compat.messaging.programs import Programs, Worker, blocks, build, received, working
+from tests.compat.messaging.programs import Programs, Worker, build, readme_command, received, working
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 
@@ -24,11 +24,6 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go")]
 
 Caches = dict[Path, Worker]
 """The processes by their output."""
-
-
-def readme_command(built: Programs, name: str) -> str:
-    (command,) = (block for block in blocks(built.folder / "README.md", "bash") if name in block)
-    return command
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,7 @@ Each prints a record and then works on it for WORK_MS. The work fails if the val
 
 import socket
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from signal import SIGINT, SIGTERM
@@ -15,7 +15,7 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.sync import Producer
-from tests.compat.messaging.programs import Programs, build, received, working
+from tests.compat.messaging.programs import Programs, build, errors, received, wait_until, working
 from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 
@@ -50,17 +50,6 @@ def publish(cluster: LocalCluster, values: Iterable[object]) -> None:
 
 def values(*outputs: Path) -> list[str]:
     return [value for output in outputs for _, _, value in received(output)]
-
-
-def errors(*outputs: Path) -> str:
-    return "".join(output.with_suffix(".errors").read_text("utf-8")[-2000:] for output in outputs)
-
-
-def wait_until(condition: Callable[[], object], *outputs: Path) -> None:
-    deadline_s = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < deadline_s, errors(*outputs)
-        time.sleep(0.05)
 
 
 def wait_until_busy(*outputs: Path) -> None:
