@@ -95,6 +95,7 @@ and `kill`, it ends without acknowledging, and a new member starts.""",
     "`[jobs]`": (scenario.JobWorkload, "After the faults, the test checks that the queue moves."),
     "`[timers]`": (scenario.TimerWorkload, "After the faults, the test checks which records have appeared."),
     "`[counters]`": (scenario.CounterWorkload, "They often decide on a stale state, and repeat old requests."),
+    "`[orders]`": (scenario.OrderWorkload, "They repeat some changes, and give up on others."),
     "`[storage]`": (
         scenario.StorageWorkload,
         """\

@@ -384,7 +384,7 @@ class HostObserved(HistoryEvent, frozen=True, tag="host"):
 
 ViolationName = Literal[
     "crash", "invariant", "no-recovery", "no-failover", "app-check", "unrepaired", "wrong-read", "wrong-restore",
-    "judged-slow", "wrong-timer", "lost-update", "wrong-job", "stalled-queue",
+    "judged-slow", "wrong-timer", "lost-update", "torn-change", "wrong-job", "stalled-queue",
 ]  # fmt: skip
 
 

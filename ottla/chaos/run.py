@@ -20,6 +20,7 @@ from ottla.chaos.final_checks import FinalChecks
 from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, TopicDescribed, ViolationObserved
 from ottla.chaos.jobs.workload import JobClients
 from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.orders.workload import OrderClients
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, Workload
 from ottla.chaos.shares.workload import ShareClients
@@ -83,6 +84,7 @@ class ChaosRun:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self._shares = ShareClients(scenario, target, topic, self.recorder) if scenario.shares else None
         self._counters = CounterClients(scenario, target, topic, self.recorder) if scenario.counters else None
+        self._orders = OrderClients(scenario, target, topic, self.recorder) if scenario.orders else None
         self._timers = TimerClients(scenario, target, topic, self.recorder) if scenario.timers else None
         self._jobs = JobClients(scenario, target, topic, self.recorder) if scenario.jobs else None
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
@@ -140,6 +142,8 @@ class ChaosRun:
             yield "wrong-read"
         if self._counters is not None:
             yield "lost-update"
+        if self._orders is not None:
+            yield "torn-change"
         if self._timers is not None:
             yield "wrong-timer"
         if self._jobs is not None:
@@ -205,6 +209,8 @@ class ChaosRun:
         self._storage.start_storage(tasks)
         if self._counters is not None:
             self._counters.start_counters(tasks)
+        if self._orders is not None:
+            self._orders.start_orders(tasks)
         if self._timers is not None:
             self._timers.start_timers(tasks)
         if self._jobs is not None:
@@ -225,6 +231,8 @@ class ChaosRun:
     async def _finish_clients(self, tasks: asyncio.TaskGroup) -> None:
         if self._timers is not None:
             await self._timers.finish_timers(self.scenario.guarantees.recovery_seconds)
+        if self._orders is not None:
+            await self._orders.finish_orders(self.scenario.guarantees.recovery_seconds)
         if self._jobs is not None:
             await self._jobs.finish_jobs(self.scenario.guarantees.recovery_seconds)
         if self._transactions is not None:
@@ -257,6 +265,9 @@ class ChaosRun:
             self.observer.transaction_topics = [*self._transactions.topics.partition_counts]
         await self._storage.create_topics(replicas, config)
         self.observer.storage_topics = [*self._storage.topics]
+        if self._orders is not None:
+            await self._orders.create_topics(replicas, config)
+            self.observer.storage_topics += self._orders.topics
         for clients in (self._counters, self._timers, self._jobs):
             if clients is not None:
                 await clients.create_topic(replicas, config)
@@ -297,6 +308,7 @@ class ChaosRun:
         if self._shares is not None:
             groups.append(self._shares.group)
         topics += (clients.topic for clients in (self._counters, self._timers) if clients is not None)
+        topics += self._orders.topics if self._orders else ()
         for delete, names in ((admin.delete_group, groups), (admin.delete_topic, topics)):
             for name in names:
                 try:

@@ -335,6 +335,21 @@ class CounterWorkload(_Section, frozen=True):
     """Settings of their topic."""
 
 
+class OrderWorkload(_Section, frozen=True):
+    """Clients that read the same orders with Get, and change them together with a job and a timer."""
+
+    clients: Annotated[int, Meta(ge=1, le=20)] = 4
+    """Every other one only reads."""
+    keys: Annotated[int, Meta(ge=1, le=100)] = 3
+    """The number of orders."""
+    rate: Annotated[float, Meta(ge=0.05, le=1000)] = 5
+    """The most reads or changes per second of each client, on average."""
+    overwrites: Annotated[float, Meta(ge=0, le=1)] = 0.1
+    """The share of the writes that are a plain Publish."""
+    topic_config: dict[str, str] = {}
+    """Settings of the orders' topic."""
+
+
 class JobWorkload(_Section, frozen=True):
     """A job queue with busy keys, whose workers have outages. It needs the simulator."""
 
@@ -492,6 +507,7 @@ class ChaosScenario(_Section, frozen=True):
     transactions: TransactionWorkload | None = None
     shares: ShareWorkload | None = None
     counters: CounterWorkload | None = None
+    orders: OrderWorkload | None = None
     timers: TimerWorkload | None = None
     jobs: JobWorkload | None = None
     storage: StorageWorkload | None = None
@@ -556,10 +572,9 @@ class ChaosScenario(_Section, frozen=True):
         )
         if self.transactions is not None:
             records += self.seconds * self.transactions.rate * len(self.transactions.processors) * TRANSACTION_RECORDS
-        if self.timers is not None:
-            records += self.seconds * self.timers.rate * self.timers.clients
-        if self.counters is not None:
-            records += self.seconds * self.counters.rate * self.counters.clients
+        for each in (self.timers, self.counters, self.orders):
+            if each is not None:
+                records += self.seconds * each.rate * each.clients
         if self.jobs is not None:
             records += self.seconds * self.jobs.rate
         if self.storage is not None:

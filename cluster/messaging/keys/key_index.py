@@ -8,17 +8,19 @@ that it is led to. If two keys should ever have one digest, and compaction has p
 other key's, too.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from itertools import batched
 from typing import NamedTuple
 
 from ottla.cluster.messaging.keys.key_table import KEY_BYTES, KeyTable
 from ottla.records.batch import BatchHeader
+from ottla.records.key_partition import keys_elsewhere
 from ottla.records.record import keyed_records
 from ottla.records.transactions import Marker
 from ottla.storage.compaction.latest_offsets import digest_of
 from ottla.storage.work_steps import Steps
 
-RECORDS_PER_STEP = 200
+RECORDS_PER_STEP, KEY_BYTES_PER_STEP = 200, 16 << 10
 TRANSACTION_BYTES = 400
 
 # A number in a table is an offset, followed by these bits.
@@ -46,12 +48,12 @@ class _OpenTransaction:
 class KeyIndex:
     """Takes the batches of a log in order. It may be asked only between two of them."""
 
-    def __init__(self, start_offset: int, is_misplaced: Callable[[bytes], bool] | None) -> None:
-        """`is_misplaced` says whether a key belongs in another partition. None: no key does."""
+    def __init__(self, start_offset: int, partition: int, partitions: int) -> None:
+        """A key is *misplaced* if Publish would put it into another one of the topic's `partitions`."""
         self.next_offset = start_offset
         self.unreadable_offset = -1
         """The last offset of the last batch that could not be decoded. It may have any key."""
-        self._is_misplaced = is_misplaced
+        self._partition, self._partitions = partition, partitions
         self._decided = KeyTable()
         self._open: dict[int, _OpenTransaction] = {}
         """By producer id."""
@@ -65,28 +67,38 @@ class KeyIndex:
         """The memory that it takes."""
         return KEY_BYTES * (self._decided.keys + self._open_keys) + TRANSACTION_BYTES * len(self._open)
 
-    def add_records(self, header: BatchHeader, data: bytes) -> Steps[None]:
-        """Add a batch, given its uncompressed records. Raises the errors of `keyed_records`."""
-        table, is_misplaced = self._decided, self._is_misplaced
+    def add_records(self, header: BatchHeader, data: bytes) -> Generator[Callable[[], None] | None]:
+        """Add a batch in steps, given its uncompressed records. Raises the errors of `keyed_records`.
+
+        A function that it yields takes long, and must be run before the next step.
+        """
+        table = self._decided
         if header.is_transactional and header.records_count:
             transaction = self._open.setdefault(header.producer_id, _OpenTransaction(header.base_offset))
             transaction.end_offset, table = header.next_offset, transaction.table
-        is_decided, counted_keys = table is self._decided, table.keys
-        try:
-            for count, (offset, key, has_value, _, _) in enumerate(keyed_records(header, data), 1):
-                if key is not None:
-                    digest, number = digest_of(key), offset << _FLAG_BITS | has_value
-                    if has_value and is_misplaced is not None and is_misplaced(key):
-                        number |= _IS_MISPLACED
-                        if is_decided:
-                            self._misplaced = digest
-                    table.raise_to(digest, number)
-                if not count % RECORDS_PER_STEP:
-                    self._open_keys += 0 if is_decided else table.keys - counted_keys
-                    counted_keys = table.keys
-                    yield
-        finally:
-            self._open_keys += 0 if is_decided else table.keys - counted_keys
+        for portion in batched(keyed_records(header, data), RECORDS_PER_STEP, strict=False):
+            records = [(key, offset << _FLAG_BITS | live) for offset, key, live, _, _ in portion if key is not None]
+            if elsewhere := (yield from self._keys_elsewhere([key for key, number in records if number & _HAS_VALUE])):
+                records = [(key, n | _IS_MISPLACED if key in elsewhere and n & _HAS_VALUE else n) for key, n in records]
+            keys_before = table.keys
+            table.raise_to([(digest_of(key), number) for key, number in records])
+            if table is not self._decided:
+                self._open_keys += table.keys - keys_before
+            elif elsewhere:
+                self._misplaced = digest_of(min(elsewhere))
+            yield None
+
+    def _keys_elsewhere(self, keys: list[bytes]) -> Generator[Callable[[], None], None, set[bytes]]:
+        elsewhere: set[bytes] = set()
+
+        def find() -> None:
+            elsewhere.update(keys_elsewhere(keys, self._partition, self._partitions))
+
+        if self._partitions > 1 and sum(map(len, keys)) > KEY_BYTES_PER_STEP:
+            yield find
+        elif self._partitions > 1:
+            find()
+        return elsewhere
 
     def end_transaction(self, marker: Marker) -> Steps[None]:
         """Add a transaction marker."""
@@ -97,10 +109,8 @@ class KeyIndex:
             self._aborted_end = max(self._aborted_end, transaction.end_offset)
             return
         for portion in transaction.table.portions():
-            for digest, number in portion:
-                self._decided.raise_to(digest, number)
-                if number & _IS_MISPLACED:
-                    self._misplaced = digest
+            self._decided.raise_to(portion)
+            self._misplaced = next((digest for digest, number in portion if number & _IS_MISPLACED), self._misplaced)
             yield
 
     def find_latest(self, digest: bytes, end_offset: int) -> LatestRecord | None:

@@ -4,14 +4,14 @@ The entries lie side by side in buckets of bytes, which `bytearray.find` searche
 bucket at a time (linear hashing, Litwin 1980), so no insertion takes long, and no second copy ever exists.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from struct import Struct
 
 KEY_BYTES = 32
 """The memory of one key: its entry, the spare room of its bucket, and its part of the bucket's object."""
-KEYS_PER_BUCKET = 64
+KEYS_PER_BUCKET = 32
 
-_ENTRY = Struct(">16sQ")
+_ENTRY, _RAW_ENTRY = Struct(">16sQ"), Struct("16s8s")
 _DIGEST_BYTES, _ENTRY_BYTES = 16, _ENTRY.size
 
 
@@ -40,32 +40,32 @@ class KeyTable:
         bucket, position = self._locate(digest)
         return None if position < 0 else int.from_bytes(bucket[position + _DIGEST_BYTES : position + _ENTRY_BYTES])
 
-    def raise_to(self, digest: bytes, number: int) -> None:
-        """Set the number of a digest, unless it has a larger one."""
-        bucket, position = self._locate(digest)
-        entry = _ENTRY.pack(digest, number)
-        if position < 0:
-            bucket += entry
-            self.keys += 1
-            if self.keys > KEYS_PER_BUCKET * len(self._buckets):
-                self._split_next()
-        elif bucket[position : position + _ENTRY_BYTES] < entry:
-            bucket[position : position + _ENTRY_BYTES] = entry
+    def raise_to(self, numbers: Iterable[tuple[bytes, int]]) -> None:
+        """Set the number of each digest, unless it has a larger one. A few hundred take a millisecond."""
+        locate, pack = self._locate, _ENTRY.pack
+        for digest, number in numbers:
+            bucket, position = locate(digest)
+            if position < 0:
+                bucket += pack(digest, number)
+                self.keys += 1
+            elif bucket[position : position + _ENTRY_BYTES] < (entry := pack(digest, number)):
+                bucket[position : position + _ENTRY_BYTES] = entry
+        while self.keys > KEYS_PER_BUCKET * len(self._buckets):
+            self._split_next()
 
     def _split_next(self) -> None:
         new = len(self._buckets)
         self._mask = mask = (1 << new.bit_length()) - 1
         old = new & mask >> 1
-        entries, staying, moving = bytes(self._buckets[old]), bytearray(), bytearray()
-        for position in range(0, len(entries), _ENTRY_BYTES):
-            bucket = moving if hash(entries[position : position + _DIGEST_BYTES]) & mask == new else staying
-            bucket += entries[position : position + _ENTRY_BYTES]
-        self._buckets[old] = staying
-        self._buckets.append(moving)
+        halves: tuple[list[bytes], list[bytes]] = [], []
+        for entry in _RAW_ENTRY.iter_unpack(self._buckets[old]):
+            halves[hash(entry[0]) & mask == new].extend(entry)
+        self._buckets[old], moved = map(bytearray().join, halves)
+        self._buckets.append(moved)
 
-    def portions(self) -> Iterator[Iterator[tuple[bytes, int]]]:
+    def portions(self) -> Iterator[list[tuple[bytes, int]]]:
         """Yield all digests with their numbers, some dozens at a time. The table must not grow meanwhile."""
-        return map(_ENTRY.iter_unpack, self._buckets)
+        return (list(_ENTRY.iter_unpack(bucket)) for bucket in self._buckets)
 
     def keep_only(self, is_kept: Callable[[int], bool]) -> Iterator[None]:
         """Remove the entries with other numbers, in steps. The table must not grow meanwhile."""

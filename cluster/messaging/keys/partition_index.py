@@ -8,7 +8,7 @@ has that one. If it purges a tombstone or a marker that the index has not seen, 
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -20,16 +20,15 @@ from ottla.cluster.messaging.log_access.decoding import decode_in_time
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.remote_part import has_remote_part
 from ottla.common.concurrency import wait_for_event
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.waiting import fail
 from ottla.records.batch import BatchHeader, iter_headers
-from ottla.records.key_partition import partition_for_key
 from ottla.records.record import UNREADABLE, unpacked
 from ottla.records.transactions import marker_at
 from ottla.storage.compaction.latest_offsets import digest_of
 from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import OffsetOutOfRangeError
-from ottla.storage.work_steps import Steps
 
 READ_BYTES = 256 << 10
 FOLLOW_S = 5.0
@@ -77,9 +76,7 @@ class PartitionIndex:
         self._why_closed: OttlaError | None = None
 
     def _new_index(self) -> KeyIndex:
-        own, count = self.partition.identity.partition, self._partitions
-        is_misplaced = None if count == 1 else lambda key: partition_for_key(key, count) != own
-        return KeyIndex(self.partition.local_start_offset, is_misplaced)
+        return KeyIndex(self.partition.local_start_offset, self.partition.identity.partition, self._partitions)
 
     @property
     def is_current(self) -> bool:
@@ -212,14 +209,14 @@ class PartitionIndex:
             await self._run(self._index.forget_removed(*removed), yield_budget)
         self._forgot_s = self._loop.time()
 
-    async def _run[T](self, steps: Steps[T], yield_budget: YieldBudget) -> T:
+    async def _run[T](self, steps: Generator[Callable[[], None] | None, None, T], yield_budget: YieldBudget) -> T:
         """Run the steps of a change to the index, and count its memory after each."""
         while True:
             self._require_current()
             try:
-                next(steps)
+                job = next(steps)
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
             finally:
                 self._resize(EMPTY_BYTES + self._index.size_bytes)
-            await yield_budget.pause()
+            await (yield_budget.pause() if job is None else run_in_cpu_thread(job))

@@ -323,7 +323,7 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         **{name: name in run.watches and is_complete for name in ("wrong-read", "wrong-restore", "unrepaired")},
         **{
             name: name in run.watches and is_complete
-            for name in ("wrong-timer", "lost-update", "wrong-job", "stalled-queue")
+            for name in ("wrong-timer", "lost-update", "torn-change", "wrong-job", "stalled-queue")
         },
         "no-adaptation": any(fault.lasting for fault in history.faults),
         "no-failover": "no-failover" in run.watches and bool(history.faults),

@@ -18,6 +18,7 @@ from ottla.chaos.scenario import (
     FaultRule,
     Guarantees,
     JobWorkload,
+    OrderWorkload,
     ShareWorkload,
     SimulatorOptions,
     StorageWorkload,
@@ -42,11 +43,14 @@ from ottla.cluster.messaging.delays import cron_runs
 from ottla.cluster.messaging.delays.entry_locks import EntryLocks
 from ottla.cluster.messaging.delays.receipts import Receipts
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
+from ottla.cluster.messaging.keys.key_index import KeyIndex
+from ottla.cluster.messaging.keys.partition_index import PartitionIndex
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.partition import LogRead, Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.producer_transaction import ProducerTransaction
+from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.shares.core.partition import SharePartition
 from ottla.cluster.transactions.core.coordinator import TransactionCoordinator, TransactionStep
 from ottla.cluster.transactions.core.requests import InitProducer
@@ -118,6 +122,15 @@ BACKUP = ChaosScenario(
     simulator=SimulatorOptions(restores=1),
 )
 TIMERS = replace(QUIET, seconds=10, timers=TimerWorkload(3, 20))
+ORDERS = ChaosScenario(seconds=3, workload=replace(CLIENTS, rate=1, consumers=()), orders=OrderWorkload(4, 2, 20))
+ISOLATED_ORDERS = replace(
+    ORDERS,
+    seed=1,
+    seconds=9,
+    node_config={"leader.imbalance.check.interval.seconds": "1"},
+    orders=OrderWorkload(12, 40, 5, overwrites=0.9),
+    faults=(FaultRule(("isolate",), ("node:1",), 5.5, at=1),),
+)
 SEEDS_MAX = 12
 
 Bug = Callable[[pytest.MonkeyPatch], None]
@@ -340,6 +353,33 @@ def a_lookup_by_time_finds_nothing(patch: pytest.MonkeyPatch) -> None:
 @found_by(replace(QUIET, counters=CounterWorkload()), "lost-update")
 def a_condition_ignores_the_keys(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(KeyScan, "_find_conflict", lambda *_: None)
+
+
+@found_by(ISOLATED_ORDERS, "nonlinearizable")
+def a_stale_leader_answers_get(patch: pytest.MonkeyPatch) -> None:
+    def find(original: Any, served: ServedPartitions, caller: Any, request: str, topic: str, index: int) -> Any:
+        if request != "Get":
+            return original(served, caller, request, topic, index)
+        return served._replicas.partitions[served._metadata.image.topic(topic).topic_id, index]
+
+    wrap(patch, ServedPartitions, "find", find)
+    patch.setattr(ServedPartitions, "confirm_roles", AsyncMock())
+
+
+@found_by(ISOLATED_ORDERS, "nonlinearizable")
+def an_index_survives_a_truncation(patch: pytest.MonkeyPatch) -> None:
+    kept: dict[Partition, KeyIndex] = {}
+    wrap(patch, PartitionIndex, "_new_index", lambda original, index: kept.setdefault(index.partition, original(index)))
+
+
+@found_by(ORDERS, "nonlinearizable")
+def two_changes_succeed_from_one_state(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(KeyScan, "_find_conflict", lambda *_: None)
+
+
+@found_by(ORDERS, "torn-change")
+def the_timer_of_a_change_is_lost(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(DelayStateMachine, "replay_pending", lambda *_: None)
 
 
 @found_by(replace(QUIET, jobs=JobWorkload()), "stalled-queue")

@@ -99,6 +99,7 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("wrong-timer", [*GOOD, ViolationObserved(1, "wrong-timer", "")]),
     ("wrong-job", [*GOOD, ViolationObserved(1, "wrong-job", "")]),
     ("stalled-queue", [*GOOD, ViolationObserved(1, "stalled-queue", "")]),
+    ("torn-change", [*GOOD, ViolationObserved(1, "torn-change", "")]),
     ("lost-update", [*GOOD, ViolationObserved(1, "lost-update", "")]),
     ("wrong-restore", [*GOOD, ViolationObserved(1, "wrong-restore", "")]),
     ("unrepaired", [*GOOD, ViolationObserved(1, "unrepaired", "")]),

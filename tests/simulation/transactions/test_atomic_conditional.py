@@ -8,10 +8,13 @@ from unittest.mock import patch
 import pytest
 
 from ottla.cluster.messaging.delays.state_machine import KNOWN_MS
+from ottla.cluster.security.caller import THIS_BROKER
+from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.simulator.cluster import until
 from ottla.storage.producers.request_ids import KEPT_MS
 from ottla.v1 import messaging_pb2 as pb
+from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.delays import at, create_delays_topic
 from tests.simulation.messages.keys import get, keys_in, publish_of, status_or, value_of
@@ -176,7 +179,7 @@ async def test_a_new_coordinator_of_delays_knows_which_timers_have_committed():
         assert await value_of(cluster, KEY) == "committed"
 
 
-@pytest.mark.level("ci")
+@pytest.mark.level("nightly")
 async def test_a_repeat_that_the_coordinator_has_forgotten_is_not_told_that_nothing_was_stored():
     async with shop() as cluster:
         request = change("a", await cursor_of(cluster))
@@ -187,6 +190,22 @@ async def test_a_repeat_that_the_coordinator_has_forgotten_is_not_told_that_noth
         status = await send(cluster, request)
         assert status.startswith("FAILED_PRECONDITION")
         assert status.endswith("An earlier attempt may have been stored")
+
+
+@pytest.mark.parametrize(
+    ("denied", "topic"), [(Operation.READ, TOPIC), (Operation.WRITE, TOPIC), (Operation.WRITE, JOBS)]
+)
+async def test_the_caller_needs_to_read_the_key_and_to_write_every_topic(denied, topic):
+    async with transaction_cluster(authorizer_class_name="standard", allow_everyone_if_no_acl_found=True) as cluster:
+        await cluster.create({}, JOBS)
+        request = change("a", await cursor_of(cluster))
+        del request.others[0]
+        acls = [
+            allow(Operation.ALL, ResourceKind.TOPIC, topic, "User:*"),
+            deny(denied, ResourceKind.TOPIC, topic, "User:*"),
+        ]
+        await cluster.node(3).broker.acls.create_acls(THIS_BROKER, acls, 5)
+        assert f"may not {denied.name} topic {topic!r}" in await send(cluster, request)
 
 
 async def test_a_wrong_request_is_refused_before_it_begins_a_transaction():
