@@ -15,6 +15,7 @@ from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.security.audit.events import AuditEvent
 from ottla.common.callbacks import Callbacks
+from ottla.common.health_rules import is_backup_overdue
 from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.effective_config import config_layers, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -88,8 +89,8 @@ class RestorePointAge(NamedTuple):
 
     @property
     def is_overdue(self) -> bool:
-        """The same rule as in deploy/monitoring/alerts.yml."""
-        return self.age_ms > max(3 * self.interval_ms, 60_000)
+        """Whether the restore point is too old."""
+        return is_backup_overdue(self.age_ms / 1000, self.interval_ms / 1000)
 
 
 class ObjectStorageService:

@@ -17,8 +17,8 @@ from ottla.client.retention_check import disk_warnings, group_warnings
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
 from ottla.common.commands import command_line
 from ottla.common.formats import LEVEL_9
+from ottla.common.health_rules import WriteObstacle, is_under_replicated, write_obstacle
 from ottla.common.wording import counted, named_nodes
-from ottla.common.writable import is_writable
 from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
 from ottla.v1 import admin_pb2 as pb
@@ -240,7 +240,7 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     for name, partition in partitions:
         if partition.leader_id < 0:
             leaderless.setdefault(_remedy(partition, gone), []).append(name)
-    behind = [name for name, partition in partitions if len(partition.isr) < len(partition.replicas)]
+    behind = [name for name, partition in partitions if is_under_replicated(partition.isr, partition.replicas)]
     problems += [f"there is no leader for {_name_list(names)} ({remedy})" for remedy, names in leaderless.items()]
     if behind:
         problems.append(f"a replica is out of sync in {_name_list(behind)}")
@@ -252,9 +252,11 @@ def _rejected_writes(topics: Sequence[pb.Topic], full_disks: Container[int]) -> 
     by_cause: dict[str, list[str]] = {}
     for topic in sorted(topics, key=lambda topic: _internal_last(topic.name)):
         for partition in topic.partitions:
-            min_isr = min(topic.min_insync_replicas, len(partition.replicas))
-            if partition.leader_id >= 0 and not is_writable(partition.leader_id, partition.isr, min_isr, full_disks):
-                cause = TOO_FEW_IN_SYNC if len(partition.isr) < min_isr else FULL_DISKS
+            obstacle = write_obstacle(
+                partition.leader_id, partition.isr, partition.replicas, topic.min_insync_replicas, full_disks
+            )
+            if obstacle not in (None, WriteObstacle.NO_LEADER):
+                cause = TOO_FEW_IN_SYNC if obstacle is WriteObstacle.TOO_FEW_IN_SYNC else FULL_DISKS
                 by_cause.setdefault(cause, []).append(f"{topic.name}-{partition.partition}")
     return [f"writes with acks=all fail in {_name_list(names)} ({cause})" for cause, names in by_cause.items()]
 

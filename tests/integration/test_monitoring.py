@@ -9,12 +9,15 @@ import urllib.parse
 import urllib.request
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import product
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from ottla import Admin, Consumer
+from ottla.common import health_rules
+from ottla.common.disk_space import is_filling_up
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from tests.integration.load import Load
@@ -193,6 +196,60 @@ def test_each_alert_fires_on_what_it_is_for(tmp_path: Path) -> None:
     shutil.copy(MONITORING / "alerts.yml", tmp_path)
     shutil.copy(Path(__file__).with_name("alerts_test.yml"), tmp_path)
     run_promtool_test(tmp_path / "alerts_test.yml")
+
+
+def around(*limits: float) -> list[float]:
+    return [limit + step for limit in limits for step in (-1, 0, 1)]
+
+
+RULES = {
+    "OttlaFilesRunOut": (
+        health_rules.runs_out_of_files,
+        {"process_open_fds": around(health_rules.OPEN_FILES_MAX * 1000), "process_max_fds": [1000]},
+    ),
+    "OttlaCertificateExpires": (
+        health_rules.expires_soon,
+        {"ottla_tls_expiry_days": around(health_rules.CERTIFICATE_DAYS_MIN)},
+    ),
+    "OttlaGroupIsBehind": (
+        health_rules.is_far_behind,
+        {"kafka_consumergroup_group_max_lag_seconds": around(health_rules.LAG_MAX_S)},
+    ),
+    "OttlaDiskFillsUp": (
+        lambda free, total, logs: is_filling_up(free_bytes=free, total_bytes=total, logs_bytes=logs),
+        {"ottla_disk_free_bytes": around(10, 20), "ottla_disk_size_bytes": [100], "ottla_disk_logs_bytes": [0, 60]},
+    ),
+    "OttlaBackupIsOld": (
+        health_rules.is_backup_overdue,
+        {"ottla_backup_age_seconds": around(60, 900), "ottla_backup_interval_seconds": [10, 300]},
+    ),
+}
+"""Alerts that repeat a rule of the command or the console: the rule, and for each argument a metric with values."""
+
+
+@pytest.mark.parametrize("alert", RULES)
+def test_an_alert_fires_exactly_where_the_shared_rule_finds_a_problem(tmp_path: Path, alert: str) -> None:
+    rule, metrics = RULES[alert]
+    verdicts = {values: rule(*values) for values in product(*metrics.values())}
+    assert set(verdicts.values()) == {False, True}
+    firing = f'count(ALERTS{{alertname="{alert}",alertstate="firing"}})'
+    tests = [
+        {
+            "name": str(values),
+            "interval": "1m",
+            "input_series": [
+                {"series": f'{name}{{job="ottla",instance="a"}}', "values": f"{value}x15"}
+                for name, value in zip(metrics, values, strict=True)
+            ],
+            "promql_expr_test": [
+                {"expr": firing, "eval_time": "15m", "exp_samples": [{"labels": "{}", "value": 1}] * is_problem}
+            ],
+        }
+        for values, is_problem in verdicts.items()
+    ]
+    shutil.copy(MONITORING / "alerts.yml", tmp_path)
+    (tmp_path / "rule.yml").write_text(json.dumps({"rule_files": ["alerts.yml"], "tests": tests}), encoding="utf-8")
+    run_promtool_test(tmp_path / "rule.yml")
 
 
 @pytest.mark.parametrize(

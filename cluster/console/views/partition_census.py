@@ -8,9 +8,8 @@ from ottla.cluster.console.history.observed_node import ObservedNode
 from ottla.cluster.console.views.problems import PartitionFaults
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.common.writable import is_writable
+from ottla.common.health_rules import WriteObstacle, is_under_replicated, write_obstacle
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.partition_change import effective_min_isr
 
 
 class PartitionTotals(NamedTuple):
@@ -41,6 +40,11 @@ class PartitionCensus:
     async def _count(self, image: MetadataImage, full_disks: frozenset[int]) -> PartitionTotals:
         offline, under_min, under, shared, full = (Counter[str]() for _ in PartitionFaults._fields)
         faults, hosts = PartitionFaults(offline, under_min, under, shared, full), image.hosts()
+        refusing = {
+            WriteObstacle.NO_LEADER: offline,
+            WriteObstacle.TOO_FEW_IN_SYNC: under_min,
+            WriteObstacle.FULL_DISKS: full,
+        }
         totals = PartitionTotals(faults, Counter(), Counter(), Counter(), Counter(), Counter())
         async for topic, _, partition in in_slices(image.partitions()):
             totals.led[partition.leader] += 1
@@ -49,14 +53,10 @@ class PartitionCensus:
             for node_id in partition.replicas:
                 totals.replicas[node_id] += 1
                 totals.out_of_sync[node_id] += node_id not in partition.isr
-            min_isr = effective_min_isr(self._node.follower.min_insync_replicas(topic.name), len(partition.replicas))
-            if partition.leader < 0:
-                offline[topic.name] += 1
-            elif len(partition.isr) < min_isr:
-                under_min[topic.name] += 1
-            elif not is_writable(partition.leader, partition.isr, min_isr, full_disks):
-                full[topic.name] += 1
-            elif len(partition.isr) < len(partition.replicas) - len(partition.adding):
+            min_isr = self._node.follower.min_insync_replicas(topic.name)
+            if obstacle := write_obstacle(partition.leader, partition.isr, partition.replicas, min_isr, full_disks):
+                refusing[obstacle][topic.name] += 1
+            elif is_under_replicated(partition.isr, partition.replicas, partition.adding):
                 under[topic.name] += 1
             elif hosts.surplus(partition.target_replicas):
                 shared[topic.name] += 1

@@ -1,4 +1,4 @@
-"""Finds the problems of a cluster, and says what to do about each. Pure. The limits are those of the alerts."""
+"""Finds the problems of a cluster, and says what to do about each. Pure."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
@@ -11,6 +11,7 @@ from ottla.cluster.console.views.group_responses import GroupSummary
 from ottla.cluster.metrics.positions import STUCK_S
 from ottla.common.commands import command_line
 from ottla.common.disk_space import is_filling_up, space_advice
+from ottla.common.health_rules import expires_soon, is_far_behind, runs_out_of_files
 from ottla.common.hosts import Hosts
 from ottla.common.wording import counted
 from ottla.kraft.metadata.degradation import Degradation, Reason
@@ -18,9 +19,6 @@ from ottla.kraft.metadata.degradation import Degradation, Reason
 HealthLevel = Literal["ok", "warning", "critical"]
 ProblemLevel = Literal["notice", "warning", "critical"]
 
-OPEN_FILES_MAX = 0.8
-CERTIFICATE_DAYS_MIN = 30
-LAG_MAX_S = 600
 DAY_MS = 86_400_000
 NAMED_MAX = 3
 _REMEDIES = {
@@ -233,14 +231,14 @@ def node_problems(
     if is_filling_up(free_bytes=free_bytes, total_bytes=total_bytes, logs_bytes=status.logs_bytes):
         text = f"{node} has {free_bytes / total_bytes:.0%} of its disk space left."
         yield Problem("warning", text, space_advice(without_retention, with_groups), "/topics")
-    if status.open_files > OPEN_FILES_MAX * status.open_files_max > 0:
+    if runs_out_of_files(status.open_files, status.open_files_max):
         text = f"{node} has opened {status.open_files:,} of at most {status.open_files_max:,} files."
         yield Problem("warning", text, "Raise its limit (`ulimit -n`), and restart it.", page)
     if status.certificates_invalid:
         advice = "It still uses the previous ones, but would fail to restart. Its log says what is wrong."
         yield Problem("warning", f"The certificate files of node {node_id} are invalid.", advice, page)
     expiry_ms = status.certificate_expiry_ms
-    if expiry_ms is not None and expiry_ms < now_ms + CERTIFICATE_DAYS_MIN * DAY_MS:
+    if expiry_ms is not None and expires_soon((expiry_ms - now_ms) / DAY_MS):
         days = (expiry_ms - now_ms) // DAY_MS
         when = "has expired" if days < 0 else f"expires in {counted(days, 'day')}" if days else "expires within a day"
         advice = "Renew it. The node loads the new files without a restart."
@@ -282,7 +280,7 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
     elif group.waits_for_transaction:
         advice = f"`{command_line('ottla groups describe {}', name)}` shows which one."
         yield Problem("warning", f"Group {name} is waiting for an open transaction.", advice, page)
-    elif group.members and (group.lag_s or 0) > LAG_MAX_S:
+    elif group.members and is_far_behind(group.lag_s or 0):
         yield Problem(
             "warning", f"Group {name} is {counted(round((group.lag_s or 0) / 60), 'minute')} behind.", why, page
         )

@@ -1,0 +1,55 @@
+"""The command, the console and the metrics behind the alerts judge a partition alike."""
+
+from types import SimpleNamespace
+from uuid import uuid4
+
+import pytest
+
+from ottla.client.cluster_check import FULL_DISKS, TOO_FEW_IN_SYNC, missing
+from ottla.cluster.console.views.partition_census import PartitionCensus
+from ottla.cluster.metrics.cluster_counts import count_cluster
+from ottla.kraft.metadata.delta import MetadataDelta
+from ottla.kraft.metadata.image import EMPTY_IMAGE
+from ottla.kraft.metadata.records import PartitionRecord, Topic
+from ottla.v1 import admin_pb2 as pb
+
+REPLICAS = (1, 2, 3)
+
+
+@pytest.mark.parametrize(
+    ("leader", "isr", "min_isr", "full_disks", "fault"),
+    [
+        (1, (1, 2, 3), 2, (), None),
+        (1, (1, 2, 3), 5, (), None),
+        (1, (1, 2, 3), 2, (3,), None),
+        (1, (1, 2), 2, (), "under_replicated"),
+        (1, (1, 2), 2, (2,), "full_disks"),
+        (1, (1, 2, 3), 1, (1,), "full_disks"),
+        (1, (1,), 2, (1,), "under_min_isr"),
+        (-1, (), 2, (), "offline"),
+    ],
+)
+async def test_all_three_find_the_same_fault(leader, isr, min_isr, full_disks, fault):
+    delta, topic_id = MetadataDelta(EMPTY_IMAGE), uuid4()
+    delta.replay(Topic(name="orders", topic_id=topic_id))
+    delta.replay(PartitionRecord(topic_id=topic_id, partition=0, replicas=REPLICAS, isr=isr, leader=leader))
+    image = delta.apply(1, 1)
+    node = SimpleNamespace(
+        metadata=SimpleNamespace(image=image),
+        lease=SimpleNamespace(full_brokers=full_disks),
+        follower=SimpleNamespace(min_insync_replicas=lambda _: min_isr),
+    )
+    shown = (await PartitionCensus(node).count_partitions()).faults._asdict()
+    assert [name for name, topics in shown.items() if topics] == [fault] * bool(fault)
+
+    counts = await count_cluster(image, lambda _: min_isr, full_disks)
+    assert (counts.offline, counts.under_replicated) == (fault == "offline", len(isr) < 3)
+    assert counts.unwritable == (fault not in (None, "under_replicated"))
+
+    brokers = [pb.Broker(node_id=each, disk_full=each in full_disks) for each in REPLICAS]
+    partition = pb.Partition(leader_id=leader, replicas=REPLICAS, isr=isr)
+    topic = pb.Topic(name="orders", min_insync_replicas=min_isr, partitions=[partition])
+    said = " ".join(missing(pb.DescribeClusterResponse(controller_id=1, brokers=brokers), [topic]))
+    words = {"offline": "there is no leader", "under_min_isr": TOO_FEW_IN_SYNC, "full_disks": FULL_DISKS}
+    assert [name for name, text in words.items() if text in said] == [fault] * (fault in words)
+    assert ("out of sync" in said) == counts.under_replicated
