@@ -119,6 +119,9 @@ class OpenDeadLetters:
 
         Returns:
             How many this call has redriven.
+
+        Raises:
+            NotRedrivableError: No worker could get one of them, for example because its topic was deleted.
         """
         return await self._redriver.redrive(_numbers(dead_letters), progress or _ignored)
 

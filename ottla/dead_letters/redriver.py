@@ -1,10 +1,11 @@
 """Redrives or discards dead letters: each once, even if the process is killed and the operation repeated."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from ottla.client.errors import BrokerError
+from ottla.client.errors import DENIALS, BrokerError, NoBrokerError
 from ottla.client.records import TopicPartition
+from ottla.common.wording import counted
 from ottla.dead_letters.errors import NotRedrivableError
 from ottla.dead_letters.retry_log_view import RetryLogView
 from ottla.errors import ErrorCode
@@ -69,7 +70,7 @@ class Redriver:
 
     async def redrive(self, numbers: Iterable[int], progress: Progress) -> int:
         """Redrive dead letters. Those of one key are handled in their order, and the key waits for them. Returns how
-        many were redriven.
+        many were redriven. Raises NotRedrivableError.
         """
         return await self._decide(numbers, DeadLetterVerdict.REDRIVEN, progress)
 
@@ -89,6 +90,8 @@ class Redriver:
             entry = self.index.entry(number)
             if entry is not None:
                 by_partition[TopicPartition(*entry.source[:2])].append(number)
+        if verdict is DeadLetterVerdict.REDRIVEN:
+            await self._require_sources(by_partition)
         done = 0
         for topic_partition, remaining in by_partition.items():
             while remaining:
@@ -97,6 +100,36 @@ class Redriver:
                 done += decided
                 progress(decided)
         return done
+
+    async def _require_sources(self, by_partition: Mapping[TopicPartition, Sequence[int]]) -> None:
+        """Refuse to redrive into the retry log of a deleted partition: the log remains, but no worker reads it."""
+        for (topic, partition), numbers in by_partition.items():
+            entries = filter(None, map(self.index.entry, numbers))
+            waiting = [entry for entry in entries if entry.status is DeadLetterStatus.WAITING]
+            if waiting and (absence := await self._absence(topic, partition, waiting)):
+                raise NotRedrivableError(
+                    f"nothing was redriven, because no worker would get {counted(len(waiting), 'dead letter')} of "
+                    f"{topic}-{partition} ({absence}): create it again and start a worker of group {self._group}, or "
+                    "discard these dead letters, or select those of another topic"
+                )
+
+    async def _absence(self, topic: str, partition: int, entries: Sequence[DeadLetterEntry]) -> str:
+        """Return why the partition of some dead letters is gone; "" if it exists, or the caller may not know."""
+        try:
+            topic_id = await self._logs.topic_id(topic)
+        except BrokerError as error:
+            if error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                return "the topic was deleted"
+            if error.code not in DENIALS:
+                raise
+            return ""
+        if partition and any(entry.origin.topic_id not in ("", topic_id) for entry in entries):
+            # A topic that was created again may have fewer partitions.
+            try:
+                await self._logs.start(topic, partition)
+            except NoBrokerError as error:
+                return str(error)
+        return ""
 
     async def _write(
         self, topic_partition: TopicPartition, numbers: Sequence[int], verdict: DeadLetterVerdict
