@@ -19,7 +19,7 @@ from ottla.retries.core.actions import (
     StoreAttempt,
     StoreForRetry,
 )
-from ottla.retries.core.dead_letter_records import DeadLetterVerdict, FailureReason
+from ottla.retries.core.dead_letter_records import DeadLetterVerdict, FailureReason, parse_reason
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.redrive import Redrive
@@ -306,7 +306,8 @@ class ActionWriter:
 def _reason(last: str, *, follows: bool, unwanted: bool) -> FailureReason:
     """Return why a record is given up that has not just failed. `last` is its last failure."""
     if unwanted:
-        return FailureReason(message=f"given up by a user; its last failure: {last or 'none'}")
+        reason = parse_reason(last)
+        return reason._replace(message=f"{reason.message} (given up by a user)".lstrip())
     return FOLLOWED if follows else NEVER_RETURNED
 
 

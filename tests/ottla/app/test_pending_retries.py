@@ -58,7 +58,9 @@ def test_giving_up_reaches_the_running_app() -> None:
         test.advance("1ms")
         (letter,) = test.read("shop.dead-letters")
         assert letter.value == b"one"
-        assert b"the database is down" in (dict(letter.headers)["kafka_dlt-exception-message"] or b"")
+        headers = dict(letter.headers)
+        assert headers["kafka_dlt-exception-fqcn"] == b"ConnectionError"
+        assert headers["kafka_dlt-exception-message"] == b"the database is down (given up by a user)"
         assert shop.calls.count("three") == before + 1
         test.advance("2m")
         assert "two" in shop.calls, "its key goes on"
