@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Collection, Container
 
-from ottla.cluster.client_traffic import ClientTraffic
+from ottla.cluster.client_traffic import ClientKey, ClientTraffic
 from ottla.common.histogram import Durations
 from ottla.errors import ErrorCode
 
@@ -60,6 +60,12 @@ class TrafficCounters:
         created.
         """
         return self.topics.get(topic, self.others)
+
+    def count_failed_login(self, client: ClientKey, code: ErrorCode) -> None:
+        """Count a login as a failed request. It never reaches the handlers, which count the others."""
+        self.errors[code] += 1
+        self.clients[client].requests += 1
+        self.clients.count_error(client, code, "")
 
     def produces_below_acks_all(self, topic: str) -> int:
         """Return that count of a topic, without creating an entry for it."""

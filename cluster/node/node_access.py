@@ -83,6 +83,7 @@ class NodeAccess:
     def _connect(self) -> None:
         broker = self._broker
         broker.environment.counters.audit = self.audit.counters
+        self._logins.on_failure.add(broker.environment.counters.traffic.count_failed_login)
         broker.metadata.on_change.add(self._metadata_changed)
         broker.admin.on_change.add(self._audit_change)
         broker.delete_records.on_audit_event.add(self.audit.record_event)

@@ -27,8 +27,10 @@ from ottla.cluster.security.authentication.sessions import OpenSessions
 from ottla.cluster.security.authentication.settings import SaslSettings
 from ottla.cluster.security.authentication.stored_users import StoredUsers
 from ottla.cluster.security.caller import Caller
+from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
+from ottla.errors import ErrorCode
 from ottla.kraft.metadata.scram import ScramMechanism
 from ottla.kraft.metadata_cache import Metadata
 
@@ -54,6 +56,8 @@ class NodeLogins:
         self.limiter = LoginLimiter(failures_per_s, clock)
         self.sessions = OpenSessions(clock)
         self.limited_log = RateLimitedLogger(log, LASTING_S)
+        self.on_failure: Callbacks[Caller, ErrorCode] = Callbacks()
+        """Runs for each failed login. The caller has the principal that it has claimed, if that user exists."""
 
 
 class Authenticator:
@@ -168,10 +172,11 @@ class Authenticator:
         self._node.audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, caller, mechanism=mechanism))
 
     def report_failure(self, caller: Caller, mechanism: str, error: LoginFailedError) -> None:
-        """Write a failed login to the audit log, and a few of them to the node's log."""
+        """Count a failed login, write it to the audit log, and write a few of them to the node's log."""
         claimed = caller._replace(principal=error.principal)
         event = AuditEvent.of_caller(AuditKind.LOGIN_FAILED, claimed, mechanism=mechanism, detail=error.reason)
         self._node.audit.record_event(event)
+        self._node.on_failure.run(claimed if error.principal else caller, error.code)
         self._node.limited_log.write(
             logging.INFO, "login failed", peer=caller.host, listener=caller.listener, reason=error.reason
         )

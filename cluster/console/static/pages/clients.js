@@ -18,6 +18,7 @@ const MEANINGS = {
   OFFSET_OUT_OF_RANGE: "A consumer's offset is not in the log.",
   MESSAGE_TOO_LARGE: "A batch exceeded max.message.bytes.",
   INVALID_RECORD: "A record broke a rule of its topic, such as a missing key in a compacted one.",
+  SASL_AUTHENTICATION_FAILED: "A login has failed, or was missing. The audit log says why.",
   TOPIC_AUTHORIZATION_FAILED: "No ACL allows the request.",
   GROUP_AUTHORIZATION_FAILED: "No ACL allows the request.",
   CLUSTER_AUTHORIZATION_FAILED: "No ACL allows the request.",
