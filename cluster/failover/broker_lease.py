@@ -199,6 +199,11 @@ class BrokerLease:
         self._heartbeat_due.set()
 
     @property
+    def renewed_ms(self) -> int | None:
+        """Return when the latest heartbeat was sent that a controller has answered; None before the first."""
+        return self._confirmed_ms
+
+    @property
     def expired_ms(self) -> int:
         """Return how long this broker has had no lease; 0 unless the lease `has_ended`."""
         return self._now_ms() - self._end_ms if self.has_ended else 0

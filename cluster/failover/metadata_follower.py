@@ -234,7 +234,7 @@ class MetadataFollower:
         identity, topic, _ = replica
         if identity in self._leaving or identity in self._missing:
             return False
-        return self._replicas.adopt(identity, topic, self._log_config(topic))
+        return self._replicas.adopt(identity, topic, self.log_config(topic))
 
     def is_log_obsolete(self, identity: TopicIdPartition) -> bool:
         """Return whether a replica's log is about to be deleted or replaced."""
@@ -306,7 +306,7 @@ class MetadataFollower:
         Returns the replicas with the causes of their roles.
         """
         await self._replicas.prepare(
-            (identity, pending.topic, self._log_config(pending.topic))
+            (identity, pending.topic, self.log_config(pending.topic))
             for identity in missing
             if (pending := self._missing.get(identity)) and not self.is_log_obsolete(identity)
         )
@@ -321,7 +321,7 @@ class MetadataFollower:
             pending = self._missing.pop(identity)
             replica = LocalReplica(identity, pending.topic, registration)
             # The settings may have changed as well.
-            self._replicas.partitions[identity].log.reconfigure(self._log_config(pending.topic))
+            self._replicas.partitions[identity].log.reconfigure(self.log_config(pending.topic))
             self._begin_epoch(replica)
             begun.append((replica, pending.cause))
         if begun:
@@ -345,20 +345,17 @@ class MetadataFollower:
             if topic is not None:
                 for number in topic.partitions:
                     if partition := self._replicas.partitions.get(TopicIdPartition(topic.topic_id, number)):
-                        partition.log.reconfigure(self._log_config(name))
+                        partition.log.reconfigure(self.log_config(name))
                         reconfigured.append(partition)
         return reconfigured
 
-    def _log_config(self, topic: str) -> LogConfig:
+    def log_config(self, topic: str) -> LogConfig:
+        """Return the settings of a topic's logs in the newest image; the defaults if there is no such topic."""
         return self._settings.of(topic, self._image).log
 
     def min_insync_replicas(self, topic: str) -> int:
         """Return a topic's `min.insync.replicas` in the newest image."""
         return self._settings.of(topic, self._image).min_insync_replicas
-
-    def is_compacted(self, topic: str) -> bool:
-        """Return whether a topic's `cleanup.policy` includes compaction in the newest image."""
-        return self._log_config(topic).compacts
 
     def _log_leaderships(self, begun: Sequence[tuple[LocalReplica, str]], took_ms: int) -> None:
         """Log new leaderships with their causes."""

@@ -63,7 +63,9 @@ class ConsoleParts(NamedTuple):
         return [
             RightsRoutes(authorizer, is_read_only=broker.config.console_read_only),
             *(views(state) for views in (OverviewViews, TopicViews, GroupViews, BrokerViews, ClientViews)),
-            EventRoutes(events.exchange, broker.metadata, authorizer),
+            EventRoutes(
+                events.exchange, broker.metadata, authorizer, broker.clock, broker.config.broker_session_timeout_ms
+            ),
             QuorumRoutes(events.quorum_states, events.exchange, broker.driver, broker.metadata, authorizer),
             LabRoutes(lab),
         ]

@@ -104,7 +104,7 @@ def planned(
                 if position.committed < 0:
                     raise OffsetResetError(
                         f"{topic_partition.topic}-{topic_partition.partition} has no committed offset to shift: use "
-                        "another option, or exclude this partition with --topic"
+                        "another option, or select only other partitions"
                     )
                 after = position.committed + number
             case Scenario.TIME:

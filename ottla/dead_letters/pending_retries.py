@@ -81,9 +81,8 @@ class PendingRetries:
         self._group = group
         self._partitions = [
             TopicPartition(topic, partition)
-            for topic, count in sorted(topics.items())
-            if topic_names.retry_log(group, topic) in topics
-            for partition in range(count)
+            for topic, log in sorted(topic_names.retry_logs_of(group, topics).items())
+            for partition in range(topics[log])
         ]
 
     async def find(self) -> list[PendingRetry]:

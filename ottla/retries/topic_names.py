@@ -46,6 +46,17 @@ def source_of(topic: str) -> str | None:
     return rest.removesuffix(f".{RETRY_LOG}") if rest.endswith(f".{RETRY_LOG}") else None
 
 
+def retry_logs_of(group: str, topics: Collection[str]) -> dict[str, str]:
+    """Return a group's retry logs among the given topics, by their sources, which may be deleted or hidden."""
+    prefix, logs = group_prefix(group), {}
+    for name in sorted(name for name in topics if name.startswith(prefix)):
+        if source := source_of(name):
+            # The longest names have only the beginning of their source, and a hash.
+            candidates = topics if len(name) == NAME_MAX else ()
+            logs[next((each for each in candidates if _name(prefix, each, RETRY_LOG) == name), source)] = name
+    return logs
+
+
 def is_retry_log_of(topic: str, source: str, *, prefixed: bool) -> bool:
     """Return whether a retry log with NAME_MAX characters, whose source may be cut off, can belong to this one.
 

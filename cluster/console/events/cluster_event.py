@@ -24,6 +24,8 @@ EventKind = Literal[
     "lab_fault",
 ]
 
+RESUMED = "resumed"
+"""It is a role and not a kind, because the previous release refuses unknown kinds."""
 PARTITIONS_LISTED = 50
 """An event counts all of its partitions, but lists at most this many. An old event may have lost its list."""
 
@@ -44,7 +46,8 @@ class EventPartition(Struct, frozen=True):
 class ClusterEvent(Struct, frozen=True):
     """Something that `node` has seen at `time_ms`, by the cluster's corrected clock. `broker` is the node concerned.
 
-    quorum_role: `node` has taken `role` in `term`; `broker` is the leader that it knows, or -1.
+    quorum_role: `node` has taken `role` in `term`; `broker` is the leader that it knows, or -1. Its lease was last
+    renewed at `until_ms`; 0 if that is unknown. With the role RESUMED, it has stayed the leader, and has a lease again.
     connection_lost: the connection to `broker` broke, and its process was found dead.
     silence: `broker` was last heard at this time. It is recorded later, when `node` stops waiting.
     fencing: the controller has decided to fence `broker`.

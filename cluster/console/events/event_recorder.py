@@ -6,11 +6,12 @@ from typing import Protocol
 from uuid import UUID
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock
-from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
+from ottla.cluster.console.events.cluster_event import RESUMED, ClusterEvent, EventKind, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
 from ottla.cluster.console.events.guarded_callback import attach_guarded
 from ottla.cluster.console.events.metadata_events import MetadataEvents
 from ottla.cluster.console.events.takeovers import TakeoverWatches
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.replication.replica_manager import ReplicaManager
@@ -36,6 +37,7 @@ class EventSources(Protocol):
     controller: QuorumController
     metadata: MetadataCache
     follower: MetadataFollower
+    lease: BrokerLease
     replicas: ReplicaManager
     produce: ProduceService
 
@@ -54,6 +56,10 @@ class EventRecorder:
         self._broken_ms: dict[int, int | None] = {}
         self._errors = Counter[str]()
         self._errors_since_ms = 0
+        # The node's role when its lease last lapsed, and the renewal before that.
+        self._lapse: tuple[LeadershipFact | None, int] = None, 0
+        attach_guarded(sources.lease.on_lapse, self._note_lapse)
+        attach_guarded(sources.lease.on_begin, self._note_lease)
         attach_guarded(sources.driver.on_leadership, self._note_leadership)
         attach_guarded(sources.links.on_change, self._note_links)
         attach_guarded(sources.links.on_death, self._note_death)
@@ -91,8 +97,24 @@ class EventRecorder:
                 fact.cause,
                 term=fact.term,
                 role=fact.role.value,
+                until_ms=self._renewed_ms(),
             )
         )
+
+    def _renewed_ms(self) -> int:
+        renewed_ms = self._sources.lease.renewed_ms
+        return 0 if renewed_ms is None else self._wall_ms(renewed_ms)
+
+    def _note_lapse(self) -> None:
+        self._lapse = self._leadership, self._renewed_ms()
+
+    def _note_lease(self) -> None:
+        """Record that a leader was held up, and that the others had no majority to replace it."""
+        fact, renewed_ms = self._lapse
+        if fact is not None and fact is self._leadership and fact.role is Role.LEADER:
+            own, now_ms = self._node_id, self._clock.wall_ms()
+            event = ClusterEvent(now_ms, "quorum_role", own, own, term=fact.term, role=RESUMED, until_ms=renewed_ms)
+            self.buffer.add_event(event)
 
     def _note_links(self) -> None:
         connected, now_ms = self._sources.links.connected, self._clock.now_ms()

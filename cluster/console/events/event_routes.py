@@ -8,11 +8,13 @@ from msgspec.structs import replace
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
 from ottla.cluster.console.events.event_exchange import EventExchange
 from ottla.cluster.console.events.failover_timeline import STEP_KINDS, FailoverAssembler, FailoverTimeline
+from ottla.cluster.console.events.quorum_outages import QuorumOutage, find_outages
 from ottla.cluster.console.routes import route
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import CLUSTER, TOPIC
 from ottla.cluster.security.caller import Caller
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.acls import CLUSTER_NAME
 from ottla.kraft.metadata_cache import Metadata
 
@@ -39,17 +41,25 @@ class FailoversRequest(Struct, frozen=True):
 
 
 class FailoverList(Struct, frozen=True):
-    """The latest failovers without their partitions, newest first. selected: None if it is not known."""
+    """The latest failovers without their partitions, newest first. selected: None if it is not known.
+
+    outages: the latest times without a majority, newest first.
+    """
 
     failovers: list[FailoverTimeline]
     selected: FailoverTimeline | None
     missing_nodes: list[int]
+    outages: list[QuorumOutage]
 
 
 class EventRoutes:
     """Shows the events of all nodes. Lists of partitions leave out the topics that the caller may not describe."""
 
-    def __init__(self, exchange: EventExchange, metadata: Metadata, authorizer: Authorizer) -> None:
+    def __init__(
+        self, exchange: EventExchange, metadata: Metadata, authorizer: Authorizer, clock: Clock, lease_ms: int
+    ) -> None:
+        self._clock = clock
+        self._lease_ms = lease_ms
         self._metadata = metadata
         self._exchange = exchange
         self._authorizer = authorizer
@@ -70,7 +80,7 @@ class EventRoutes:
 
     @route("GET", "/failovers")
     async def list_failovers(self, caller: Caller, request: FailoversRequest) -> FailoverList:
-        """List the latest failovers with the measured time of each step."""
+        """List the latest failovers with the measured time of each step, and the times without a majority."""
         missing_nodes = await self._authorize_and_refresh(caller)
         buffer = self._exchange.buffer
         image = self._metadata.image
@@ -83,7 +93,10 @@ class EventRoutes:
                 selected,
                 partitions=[partition for partition in selected.partitions if self._shows(caller, partition.topic)],
             )
-        return FailoverList([replace(failover, partitions=[]) for failover in latest], selected, missing_nodes)
+        roles = buffer.events_by_time(["quorum_role"])
+        outages = find_outages(roles, self._lease_ms, self._clock.wall_ms(), image.brokers.keys() - missing_nodes)
+        failovers = [replace(failover, partitions=[]) for failover in latest]
+        return FailoverList(failovers, selected, missing_nodes, outages[: request.limit])
 
     async def _authorize_and_refresh(self, caller: Caller) -> list[int]:
         self._authorizer.authorize(caller, "DescribeQuorum", CLUSTER, CLUSTER_NAME)

@@ -5,3 +5,9 @@
   for (const name of ["theme", "zone"]) if (passed.get(name)) localStorage.setItem(name, passed.get(name));
   document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "system";
 }
+
+// The page shows its error unless this says that it is loading, so the error also appears if this script is missing.
+document.documentElement.classList.add("is-loading");
+addEventListener("error", ({ target }) => {
+  if (target === window || target instanceof HTMLScriptElement) document.documentElement.classList.remove("is-loading");
+}, { capture: true });

@@ -38,11 +38,24 @@ class TopicSummary(Struct, frozen=True, omit_defaults=True):
     is_outdated: bool = False
 
 
+class TopicRetention(Struct, frozen=True):
+    """The limits that are in force: None if one is not set, or does not apply under the topic's cleanup.policy."""
+
+    age_ms: int | None
+    partition_bytes: int | None
+    finished_ms: int | None
+    compacts: bool
+
+
 class TopicList(Struct, frozen=True):
-    """The topics that the caller may describe, by name. missing_nodes: their part of the figures is missing."""
+    """The topics that the caller may describe, by name. missing_nodes: their part of the figures is missing.
+
+    default_retention: that of a new topic without settings.
+    """
 
     topics: list[TopicSummary]
     missing_nodes: list[int]
+    default_retention: TopicRetention
 
 
 class ReplicaProgress(Struct, frozen=True):
@@ -90,6 +103,7 @@ class TopicDetail(Struct, frozen=True):
     min_insync_replicas: int
     min_insync_replicas_in_force: int
     is_compacted: bool
+    retention: TopicRetention
     partitions: list[PartitionDetail]
     groups: list[TopicReader]
     brokers: list[int]

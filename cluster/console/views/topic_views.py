@@ -21,15 +21,18 @@ from ottla.cluster.console.views.topic_responses import (
     TopicHistory,
     TopicList,
     TopicReader,
+    TopicRetention,
     TopicSummary,
 )
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_facts import total_lag
 from ottla.cluster.security.caller import Caller
+from ottla.common.health_rules import is_under_replicated
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import PartitionRegistration, TopicImage
 from ottla.kraft.metadata.partition_change import effective_min_isr
 from ottla.kraft.metadata.topic_names import is_internal
+from ottla.storage.log_config import LogConfig
 
 
 class TopicDetailRequest(Struct, frozen=True):
@@ -72,11 +75,13 @@ class TopicViews:
         )
         summary = await topic_summary(state, topic, readers)
         min_insync_replicas = self._sources.node.follower.min_insync_replicas(topic.name)
+        retention = _retention(self._sources.node.follower.log_config(topic.name))
         return TopicDetail(
             summary=summary,
             min_insync_replicas=min_insync_replicas,
             min_insync_replicas_in_force=effective_min_isr(min_insync_replicas, summary.replication_factor),
-            is_compacted=self._sources.node.follower.is_compacted(topic.name),
+            is_compacted=retention.compacts,
+            retention=retention,
             partitions=[
                 _partition(state, topic.name, *item) async for item in in_slices(sorted(topic.partitions.items()))
             ],
@@ -111,7 +116,16 @@ class TopicViews:
             async for name in in_slices(sorted(state.image.topics_by_name))
             if rights.sees_topic(name)
         ]
-        return TopicList(topics, state.missing_nodes)
+        return TopicList(topics, state.missing_nodes, _retention(self._sources.node.follower.log_config("")))
+
+
+def _retention(log: LogConfig) -> TopicRetention:
+    return TopicRetention(
+        age_ms=log.retention_ms if log.deletes and log.retention_ms >= 0 else None,
+        partition_bytes=log.retention_bytes if log.deletes and log.retention_bytes >= 0 else None,
+        finished_ms=log.retention_finished_ms if log.expires_finished else None,
+        compacts=log.compacts,
+    )
 
 
 async def _readers(groups: Iterable[GroupLagDetail]) -> dict[str, list[TopicReader]]:
@@ -135,7 +149,7 @@ async def topic_summary(state: SurveyedCluster, topic: TopicImage, readers: Sequ
     reports = {node_id: report for node_id, node in state.nodes.items() if (report := node.topics.get(topic.name))}
     size_bytes = records = under_replicated = offline = reassigning = reported = 0
     async for number, partition in in_slices(topic.partitions.items()):
-        under_replicated += len(partition.isr) < len(partition.replicas) - len(partition.adding)
+        under_replicated += is_under_replicated(partition.isr, partition.replicas, partition.adding)
         offline += partition.leader < 0
         reassigning += partition.reassigning
         if partition.leader in reports and (leader := reports[partition.leader].replicas.get(number)):

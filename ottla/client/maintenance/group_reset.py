@@ -103,8 +103,8 @@ async def _known(
         if position.leader < 0:
             state = "has no leader at the moment" if position.exists else "does not exist"
             raise OffsetResetError(
-                f"{position.topic_partition.topic}-{position.topic_partition.partition} {state}; choose others with "
-                f"--topic (group {group_id})"
+                f"{position.topic_partition.topic}-{position.topic_partition.partition} {state}; select only "
+                f"other partitions (group {group_id})"
             )
     by_time = {}
     if time_ms >= 0 and selected:

@@ -5,7 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from ottla.client.admin import Admin
-from ottla.client.errors import raise_error
+from ottla.client.errors import KeysWouldMoveError, raise_error
 from ottla.client.maintenance.deleting_settings import deleting_changes
 from ottla.client.maintenance.trimming import trim_topic
 from ottla.client.offsets import OffsetSpec
@@ -37,7 +37,10 @@ class PartitionIncrease(NamedTopic, frozen=True):
 
 
 class TopicTruncation(NamedTopic, frozen=True):
-    """The records to delete: those before a time, those before an offset, or `everything`. partition None: in all."""
+    """The records to delete: those before a time, those before an offset, or `everything`. partition None: in all.
+
+    A time stands for the offset of each partition's first record from then on: older ones behind that record stay.
+    """
 
     partition: Int32 | None = None
     before_ms: Int64 | None = None
@@ -111,7 +114,13 @@ class TopicOperations:
     async def add_partitions(self, _caller: Caller, request: PartitionIncrease) -> ChangeResult:
         """Increase the number of partitions."""
         async with Admin(self._bootstrap) as admin:
-            await admin.create_partitions(request.topic, request.total, move_keys=request.move_keys)
+            try:
+                await admin.create_partitions(request.topic, request.total, move_keys=request.move_keys)
+            except KeysWouldMoveError:
+                raise KeysWouldMoveError(
+                    f"topic {request.topic} has records, which stay where they are while most keys move to another "
+                    "partition: confirm that with “Add and move keys”, or with move_keys in a request"
+                ) from None
         return ChangeResult()
 
     @route("POST", "/topics/{topic}/truncate")

@@ -48,9 +48,10 @@ class DeadLetterOperations:
         """Return the groups that have waiting dead letters."""
         async with reading_logs(self._bootstrap) as access:
             topics = await self._topics.find_topics(access.admin, caller)
-            groups = await topics.list_handler_groups(access.admin)
+            groups, unknown = await topics.groups_with(access.admin, topic_names.DEAD_LETTERS)
             logs = {group: log for group in groups if (log := topics.dead_letter_topic(group))}
             summaries, coverage = await self._summaries.read_new_records(access, list(logs.values()))
+        coverage.problems += unknown
         waiting = {
             topic_partition.topic: _with_status(summary.index.entries())
             for topic_partition, summary in summaries.items()
@@ -73,7 +74,7 @@ class DeadLetterOperations:
             last_number=matching[-1].number if matching else None,
             next_start=rest[ROWS_MAX].number if len(rest) > ROWS_MAX else None,
             exceptions=most_common(entry.reason.exception for entry in matching),
-            topics=most_common(entry.source.topic for entry in matching),
+            topics=most_common((entry.source.topic for entry in matching), ROWS_MAX),
             log_topic=topic_names.dead_letters(request.group),
             retry_logs=[
                 topic_names.retry_log(request.group, topic)

@@ -62,9 +62,9 @@ class NamedCount(Struct, frozen=True):
     count: int
 
 
-def most_common(names: Iterable[str]) -> list[NamedCount]:
+def most_common(names: Iterable[str], limit: int = COUNTS_MAX) -> list[NamedCount]:
     """Return the most frequent names, the most frequent first."""
-    return [NamedCount(*pair) for pair in Counter(filter(None, names)).most_common(COUNTS_MAX)]
+    return [NamedCount(*pair) for pair in Counter(filter(None, names)).most_common(limit)]
 
 
 @asynccontextmanager

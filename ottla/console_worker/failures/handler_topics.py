@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ottla.client.admin import Admin
+from ottla.client.group_survey import bounds
+from ottla.client.records import TopicPartition
 from ottla.cluster.security.caller import Caller
 from ottla.retries import topic_names
 
@@ -38,18 +40,37 @@ class HandlerTopics:
         """Return the retry logs of a group, by the topics that it reads."""
         if group in self._retry_logs:
             return self._retry_logs[group]
-        names = {source: topic_names.retry_log(group, source) for source in sorted(self.topics)}
-        logs = {source: self.topics[name] for source, name in names.items() if name in self.topics}
-        if self.dead_letter_topic(group):
+        logs = {source: self.topics[name] for source, name in topic_names.retry_logs_of(group, self.topics).items()}
+        # A request can name any group.
+        if logs:
             self._retry_logs[group] = logs
         return logs
 
-    async def list_handler_groups(self, admin: Admin) -> list[str]:
-        """Return the groups that have a dead-letter topic, including deleted groups."""
-        known = {topic_names.dead_letters(group.group_id): group.group_id for group in await admin.groups()}
-        suffix = f".{topic_names.DEAD_LETTERS}"
-        groups = {known.get(name) or topic_names.group_of(name) for name in self.topics if name.endswith(suffix)}
-        return sorted(group for group in groups if group and self.dead_letter_topic(group))
+    async def groups_with(self, admin: Admin, ending: str) -> tuple[list[str], list[str]]:
+        """Return the groups that have a topic with this ending, including deleted groups.
+
+        The second list has a problem for each such topic with records whose group cannot be named.
+        """
+        known = {topic_names.group_prefix(group.group_id): group.group_id for group in await admin.groups()}
+        owners = {
+            topic: known.get(f"{name.partition('.')[0]}.") or topic_names.group_of(name)
+            for name, topic in self.topics.items()
+            if name.endswith(f".{ending}")
+        }
+        starts, ends = await bounds(
+            admin,
+            [
+                TopicPartition(topic.name, number)
+                for topic, group in owners.items()
+                for number, leader in enumerate(topic.leaders)
+                if not group and leader >= 0
+            ],
+        )
+        problems = [
+            f"the group of {name} is unknown: it was deleted, or you lack DESCRIBE on it"
+            for name in sorted({each.topic for each in starts if starts[each] < ends[each]})
+        ]
+        return sorted(set(filter(None, owners.values()))), problems
 
 
 class HandlerTopicCache:

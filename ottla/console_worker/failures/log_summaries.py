@@ -103,12 +103,13 @@ class LogCoverage(Struct):
     """What a response lacks.
 
     unread: records that the next requests will read. skipped: records beyond the console's limit for one partition.
-    problems: why partitions could not be read.
+    problems: why partitions could not be read. logs: how many topics it covers.
     """
 
     unread: int = 0
     skipped: int = 0
     problems: list[str] = []
+    logs: int = 0
 
 
 class LogAccess(NamedTuple):
@@ -157,6 +158,7 @@ class LogSummaries[SummaryT: (DeadLetterLogSummary, RetryLogSummary)]:
                 coverage.problems.append(f"{topic.name}: {error}")
             else:
                 readable |= summaries
+                coverage.logs += 1
         for topic_partition, summary in readable.items():
             left = max(ends[topic_partition] - summary.read_to, 0)
             is_full = len(summary) >= LOG_RECORDS_MAX

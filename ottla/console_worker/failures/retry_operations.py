@@ -122,9 +122,9 @@ class RetryOperations:
         """Return the groups that have records that wait for a retry."""
         async with reading_logs(self._bootstrap) as access:
             topics = await self._topics.find_topics(access.admin, caller)
-            by_group, coverage = await self._read_retries(
-                access, caller, await topics.list_handler_groups(access.admin)
-            )
+            groups, unknown = await topics.groups_with(access.admin, topic_names.RETRY_LOG)
+            by_group, coverage = await self._read_retries(access, caller, groups)
+        coverage.problems += unknown
         return RetryOverview([_summarize(group, retries) for group, retries in by_group.items() if retries], coverage)
 
     @route("GET", "/groups/{group}/retries")
@@ -138,7 +138,7 @@ class RetryOperations:
             matching=len(matching),
             last_failed_ms=max(matching[-1].tries.failed_ms if matching else 0, 0),
             exceptions=most_common(_unmasked_cause(retry).exception for retry in matching),
-            topics=most_common(retry.topic_partition.topic for retry in matching),
+            topics=most_common((retry.topic_partition.topic for retry in matching), ROWS_MAX),
             log_topics=[
                 topic_names.retry_log(request.group, topic)
                 for topic in sorted({retry.topic_partition.topic for retry in matching})
@@ -175,7 +175,7 @@ class RetryOperations:
 
     @route("POST", "/groups/{group}/retries/retry-now")
     async def retry_now(self, _caller: Caller, request: RetrySelection) -> ChangeResult:
-        """Retry records at once instead of when they are due. This takes effect while the group's app runs."""
+        """Retry records at once instead of when they are due. This takes effect while a worker runs."""
         async with pending_retries(request.group, self._bootstrap, will_write=True) as retries:
             chosen = self._select(await retries.find(), request)
             await retries.retry_now(chosen)
@@ -183,7 +183,7 @@ class RetryOperations:
 
     @route("POST", "/groups/{group}/retries/give-up")
     async def give_up_retries(self, _caller: Caller, request: RetrySelection) -> ChangeResult:
-        """Make records dead letters without further attempts. This takes effect while the group's app runs."""
+        """Make records dead letters without further attempts. This takes effect while a worker runs."""
         async with pending_retries(request.group, self._bootstrap, will_write=True) as retries:
             chosen = self._select(await retries.find(), request)
             await retries.give_up(chosen)

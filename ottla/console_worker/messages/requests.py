@@ -14,6 +14,8 @@ NonNegative = Annotated[int, Meta(ge=0, le=2**62)]
 SearchText = Annotated[str, Meta(max_length=1000)]
 PartitionOffsets = Annotated[str, Meta(pattern=r"^(\d{1,9}:\d{1,18}(,\d{1,9}:\d{1,18})*)?$")]
 """An offset for each of some partitions, such as 0:17,1:4."""
+AT_THE_END = 10**18 - 1
+"""The position of a partition whose end is unknown, because it has no leader."""
 
 
 class MessageSelection(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,13 +37,18 @@ class MessageSelection(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MessageRange(MessageSelection, frozen=True, kw_only=True):
-    """Selects stored records. Times and offsets are inclusive."""
+    """Selects stored records. Times and offsets are inclusive.
+
+    Timestamps need not grow, so records behind a partition's first one after `to_ms` can match, too. If there are more
+    than 100,000 of them, they are read only with `exhaustive`.
+    """
 
     order: Literal["newest", "oldest"] = "newest"
     from_ms: NonNegative | None = None
     to_ms: NonNegative | None = None
     from_offset: NonNegative | None = None
     to_offset: NonNegative | None = None
+    exhaustive: bool = False
 
 
 class MessageSearchRequest(MessageRange, frozen=True, kw_only=True):
@@ -71,7 +78,8 @@ class MessageSearchEvent(msgspec.Struct, frozen=True):
 
     read, total: counts of offsets. partition_count: of the topic. partitions: those that are read. positions: where to
     continue; empty if nothing is left. ends: where a tail continues. key_partition: where Java's and Ottla's producers
-    now put the key.
+    now put the key. offline: partitions that are left out, because they have no leader. unsearched: offsets that only
+    an exhaustive search reads.
     """
 
     records: list[RecordView]
@@ -84,12 +92,22 @@ class MessageSearchEvent(msgspec.Struct, frozen=True):
     ends: str
     problems: MessageProblems
     may_download: bool
+    offline: list[int]
+    unsearched: int
+
+
+class HeldPartition(msgspec.Struct, frozen=True):
+    """A partition whose new records wait for the open transaction that begins at `offset`."""
+
+    partition: int
+    offset: int
 
 
 class MessageTailEvent(msgspec.Struct, frozen=True):
     """New matches, oldest first. skipped: records since the previous event that came too fast to be shown.
 
-    is_stalled: the leader of a partition does not answer, so its new records cannot arrive.
+    is_stalled: the leader of a partition does not answer, so its new records cannot arrive. held: the partitions
+    in which one transaction has been open for seconds.
     """
 
     records: list[RecordView]
@@ -97,6 +115,7 @@ class MessageTailEvent(msgspec.Struct, frozen=True):
     positions: str
     problems: MessageProblems
     is_stalled: bool
+    held: list[HeldPartition]
 
 
 class MessageAddress(msgspec.Struct, frozen=True):

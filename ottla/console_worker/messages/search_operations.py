@@ -5,9 +5,9 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 
-from ottla.client.admin import Admin
 from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
+from ottla.client.errors import NoBrokerError
 from ottla.cluster.console.routes import Download, route
 from ottla.cluster.console.worker_protocol import WorkerSettings
 from ottla.cluster.event_loop.yield_budget import YieldBudget
@@ -18,6 +18,7 @@ from ottla.console_worker.messages.record_files import FILES, CsvFile, DecodedFi
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.record_viewer import PREVIEW, RecordView, RecordViewer
 from ottla.console_worker.messages.requests import (
+    AT_THE_END,
     MessageDownloadRequest,
     MessageRange,
     MessageSearchEvent,
@@ -70,7 +71,7 @@ class MessageSearchOperations:
         yield_budget = YieldBudget()
         async with self._open_scan(caller, request, matcher) as scan:
             deadline_s = loop.time() + SEARCH_S_MAX
-            left = request.limit
+            left, extent = request.limit, scan.extent
             is_over = False
             while not is_over:
                 views: list[RecordView] = []
@@ -85,15 +86,17 @@ class MessageSearchOperations:
                     records=views,
                     read=scan.total - scan.unread,
                     total=scan.total,
-                    partition_count=scan.partition_count,
-                    partitions=sorted(scan.ends),
-                    key_partition=partition_for_key(request.key.encode(), scan.partition_count)
+                    partition_count=extent.partition_count,
+                    partitions=sorted(extent.ends),
+                    key_partition=partition_for_key(request.key.encode(), extent.partition_count)
                     if request.key
                     else None,
                     positions=encode_positions(scan.positions),
-                    ends=encode_positions(scan.ends),
+                    ends=encode_positions(extent.ends | dict.fromkeys(extent.offline, AT_THE_END)),
                     problems=matcher.problems,
                     may_download=self._may_download,
+                    offline=extent.offline,
+                    unsearched=extent.unsearched,
                 )
 
     @route("GET", "/topics/{topic}/messages/tail")
@@ -103,9 +106,9 @@ class MessageSearchOperations:
             consumer = Consumer(
                 self._bootstrap, max_buffer_bytes=TAIL_BUFFER_BYTES, max_block_s=CONNECT_S, resolve_claim_checks=False
             )
-            admin = Admin(self._bootstrap)
-            tail = TopicTail(consumer, admin, request, self._viewer)
-            async with consumer, admin:
+            view = ClusterView(self._bootstrap)
+            tail = TopicTail(consumer, view, request, self._viewer)
+            async with consumer, _closing(view):
                 await tail.start_tail()
                 while True:
                     yield await tail.next_event()
@@ -113,7 +116,7 @@ class MessageSearchOperations:
     @route("GET", "/topics/{topic}/messages/download")
     async def download_messages(self, caller: Caller, request: MessageDownloadRequest) -> Download:
         """Return the matches of a search as JSON lines or CSV. The download waits for open transactions, up to their
-        timeout. It fails if one does not end, or if a record is unreadable.
+        timeout. It fails if one does not end, if a partition has no leader, or if a record is unreadable.
         """
         if not self._may_download:
             raise DownloadRefusedError(
@@ -129,6 +132,11 @@ class MessageSearchOperations:
         matcher = RecordMatcher(request, self._viewer)
         yield_budget = YieldBudget()
         async with self._open_scan(caller, request, matcher) as scan:
+            if offline := scan.extent.offline:
+                raise NoBrokerError(
+                    f"the file would lack records, because {request.topic}-{offline[0]} has no leader: try again "
+                    "later, or choose another partition"
+                )
             transactions = await scan.open_transactions()
             if transactions.first_offsets:
                 # The wait may be longer than a response may take to begin.
@@ -164,11 +172,8 @@ class MessageSearchOperations:
         self, caller: Caller, request: MessageRange, matcher: RecordMatcher
     ) -> AsyncIterator[TopicScan]:
         with self._count_reader(caller):
-            view = ClusterView(self._bootstrap)
-            try:
+            async with _closing(ClusterView(self._bootstrap)) as view:
                 yield await TopicScan.open_scan(view, request, matcher)
-            finally:
-                await view.close()
 
     @contextmanager
     def _count_reader(self, caller: Caller) -> Iterator[None]:
@@ -182,3 +187,11 @@ class MessageSearchOperations:
             yield
         finally:
             self._readers -= Counter([caller])
+
+
+@asynccontextmanager
+async def _closing(view: ClusterView) -> AsyncIterator[ClusterView]:
+    try:
+        yield view
+    finally:
+        await view.close()

@@ -1,8 +1,8 @@
 """Searches the partitions of a topic, and merges their matches by time."""
 
 import heapq
-from collections.abc import Sequence
-from typing import Self
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple, Self
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError, NoPartitionError
@@ -17,53 +17,59 @@ from ottla.console_worker.messages.requests import MessageRange, MessageSelectio
 KEPT_BYTES_MAX = 16 << 20
 """For the matches of all partitions together, but each keeps at least one."""
 MATCHES_PER_STEP = 200
+LATER_RECORDS_MAX = 100_000
+"""How many records a search reads unasked behind the end of its time."""
+
+
+class ScanExtent(NamedTuple):
+    """What a scan covers, and what it leaves out."""
+
+    partition_count: int
+    ends: dict[int, int]
+    """The end offsets of the partitions that are read, when the scan began."""
+    offline: list[int]
+    """The selected partitions without a leader."""
+    unsearched: int
+    """The offsets behind the first records that are too new. They may have older ones again."""
 
 
 class TopicScan:
     """Returns the matches of one request. Those of one partition are in the order of their offsets."""
 
-    def __init__(
-        self, view: ClusterView, scans: Sequence[PartitionScan], ends: dict[int, int], partition_count: int
-    ) -> None:
-        """`ends` has the end offsets of the selected partitions when the scan began."""
+    def __init__(self, view: ClusterView, scans: Sequence[PartitionScan], extent: ScanExtent) -> None:
         self._view = view
-        self.ends = ends
-        self.partition_count = partition_count
+        self.extent = extent
         self.total = sum(scan.unread for scan in scans)
         self._heap = [(scan.rank, scan.topic_partition.partition, scan) for scan in scans if scan.unread]
         heapq.heapify(self._heap)
 
     @classmethod
     async def open_scan(cls, view: ClusterView, request: MessageRange, matcher: RecordMatcher) -> Self:
-        """Look up the offsets to read. Raises OttlaError."""
+        """Look up the offsets to read. Raises OttlaError, also if no selected partition has a leader."""
         topic, count = request.topic, await count_partitions(view, request.topic)
-        partitions = select_partitions(request, count)
-        earliest = await _offsets(view, topic, partitions, OffsetSpec.EARLIEST)
-        latest = await _offsets(view, topic, partitions, OffsetSpec.LATEST)
+        selected = select_partitions(request, count)
+        # Without any leader, the lookup waits for one, and then says why it has failed.
+        partitions = with_leaders(view, topic, selected) or selected
+        earliest = await offsets_of(view, topic, partitions, OffsetSpec.EARLIEST)
+        latest = await offsets_of(view, topic, partitions, OffsetSpec.LATEST)
         starts, ends = [earliest], [latest]
         if request.from_ms is not None:
-            starts.append(latest | await _offsets(view, topic, partitions, request.from_ms))
-        if request.to_ms is not None:
-            ends.append(latest | await _offsets(view, topic, partitions, request.to_ms + 1))
+            starts.append(latest | await offsets_of(view, topic, partitions, request.from_ms))
         if request.from_offset is not None:
             starts.append(dict.fromkeys(partitions, request.from_offset))
         if request.to_offset is not None:
             ends.append(dict.fromkeys(partitions, request.to_offset + 1))
         if request.positions:
             (ends if request.order == "newest" else starts).append(decode_positions(request.positions))
+        ranges = {each: range(max(at[each] for at in starts), min(at[each] for at in ends)) for each in partitions}
+        unsearched = 0
+        if request.to_ms is not None and not request.exhaustive:
+            ranges, unsearched = _ended_at(ranges, await offsets_of(view, topic, partitions, request.to_ms + 1))
         times_ms = range(request.from_ms or -(2**63), 2**63 if request.to_ms is None else request.to_ms + 1)
         context = ScanContext(view, matcher, times_ms, KEPT_BYTES_MAX // max(len(partitions), 4))
         kind = BackwardScan if request.order == "newest" else ForwardScan
-        scans = [
-            kind(
-                context,
-                TopicPartition(topic, partition),
-                max(bound[partition] for bound in starts),
-                min(bound[partition] for bound in ends),
-            )
-            for partition in partitions
-        ]
-        return cls(view, scans, latest, count)
+        scans = [kind(context, TopicPartition(topic, each), span.start, span.stop) for each, span in ranges.items()]
+        return cls(view, scans, ScanExtent(count, latest, sorted({*selected} - {*partitions}), unsearched))
 
     @property
     def is_finished(self) -> bool:
@@ -119,7 +125,19 @@ def select_partitions(selection: MessageSelection, count: int) -> list[int]:
     return named or list(range(count))
 
 
-async def _offsets(view: ClusterView, topic: str, partitions: list[int], spec: OffsetSpec | int) -> dict[int, int]:
-    """Leave out the partitions that have no record at or after a time."""
+def with_leaders(view: ClusterView, topic: str, partitions: Iterable[int]) -> list[int]:
+    """Return those partitions that had a leader at the view's last refresh."""
+    return [partition for partition in partitions if view.leader(topic, partition).node_id >= 0]
+
+
+def _ended_at(ranges: dict[int, range], too_new: Mapping[int, int]) -> tuple[dict[int, range], int]:
+    """End each range at its first record that is too new, if that saves much. Also returns how much."""
+    ended = {each: range(span.start, min(span.stop, too_new.get(each, span.stop))) for each, span in ranges.items()}
+    saved = sum(map(len, ranges.values())) - sum(map(len, ended.values()))
+    return (ended, saved) if saved > LATER_RECORDS_MAX else (ranges, 0)
+
+
+async def offsets_of(view: ClusterView, topic: str, partitions: list[int], spec: OffsetSpec | int) -> dict[int, int]:
+    """Look up offsets, but leave out the partitions that have no record at or after a time. Raises OttlaError."""
     offsets = await find_offsets(view, {(topic, partition): spec for partition in partitions})
     return {partition: listed.offset for (_, partition), listed in offsets.items() if listed.offset >= 0}

@@ -3,25 +3,29 @@
 import asyncio
 import heapq
 import itertools
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from ottla.client.admin import Admin
+from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
 from ottla.client.errors import NoBrokerError, UnreadableRecordsError
 from ottla.client.offsets import OffsetSpec
+from ottla.client.open_transactions import OpenTransactions
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.console_worker.messages.partition_scan import memory_of
 from ottla.console_worker.messages.record_matcher import RecordMatcher
 from ottla.console_worker.messages.record_viewer import PREVIEW, RecordViewer
 from ottla.console_worker.messages.requests import (
+    AT_THE_END,
+    HeldPartition,
     MessageSelection,
     MessageTailEvent,
     decode_positions,
     encode_positions,
 )
-from ottla.console_worker.messages.topic_scan import select_partitions
+from ottla.console_worker.messages.topic_scan import count_partitions, offsets_of, select_partitions, with_leaders
 
 EVENT_S = 0.25
 LOOKUP_S = 2.0
@@ -37,10 +41,12 @@ POLLED_MAX = 50
 class TopicTail:
     """Collects the new matches of one request, and reports them as events."""
 
-    def __init__(self, consumer: Consumer, admin: Admin, selection: MessageSelection, viewer: RecordViewer) -> None:
+    def __init__(
+        self, consumer: Consumer, view: ClusterView, selection: MessageSelection, viewer: RecordViewer
+    ) -> None:
         """Prepare the tail. Raises CelFilterError for an invalid filter."""
         self._consumer = consumer
-        self._admin = admin
+        self._view = view
         self._selection = selection
         self._viewer = viewer
         self._matcher = RecordMatcher(selection, viewer)
@@ -52,34 +58,56 @@ class TopicTail:
         self._skipped = 0
         self._next_lookup_s = 0.0
         self._is_stalled = False
+        self._unassigned: dict[int, int] = {}
+        """Where the partitions begin whose leaders have not answered yet."""
+        self._open_at: Mapping[TopicPartition, int] = {}
+        self._held: list[HeldPartition] = []
 
     async def start_tail(self) -> None:
         """Begin at the request's positions, or else at the end. Raises OttlaError."""
-        topic, partitions = self._selection.topic, await self._selected_partitions()
-        # The high watermarks, where a search ends. From the last stable offsets, its pending records would repeat.
-        ends = await self._admin.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
-        given = decode_positions(self._selection.positions)
-        self._consumer.assign(partitions)
-        for (_, index), end in ends.items():
-            # A partition that the positions lack was added after them.
-            if index in given or not given:
-                self._consumer.seek((topic, index), min(given.get(index, end.offset), end.offset))
+        self._unassigned = decode_positions(self._selection.positions) or dict.fromkeys(
+            await self._selected_partitions(), AT_THE_END
+        )
 
-    async def _selected_partitions(self) -> list[TopicPartition]:
-        known = await self._consumer.partitions_of(self._selection.topic)
-        return [known[index] for index in select_partitions(replace(self._selection, positions=""), len(known))]
+    async def _selected_partitions(self) -> list[int]:
+        count = await count_partitions(self._view, self._selection.topic)
+        return select_partitions(replace(self._selection, positions=""), count)
 
     async def _look_up(self) -> None:
-        # A node with older metadata may know fewer. New partitions are read from their start.
-        self._consumer.assign(sorted({*self._consumer.assignment, *await self._selected_partitions()}))
-        # To a consumer, an idle partition and one without a leader look the same.
+        """Find added partitions, and what holds the tail back: to a consumer, such a partition only looks idle."""
+        topic = self._selection.topic
         try:
             async with asyncio.timeout(LOOKUP_S):
-                await self._admin.offsets(dict.fromkeys(self._consumer.assignment, OffsetSpec.LATEST))
+                selected = await self._selected_partitions()
+                led = with_leaders(self._view, topic, selected)
+                # The high watermarks, where a search ends. From the last stable offsets, its pending records would
+                # repeat.
+                ends = await offsets_of(self._view, topic, led, OffsetSpec.LATEST)
+                transactions = await OpenTransactions.before(
+                    self._view, {TopicPartition(topic, partition): end for partition, end in ends.items()}
+                )
         except TimeoutError, NoBrokerError:
             self._is_stalled = True
-        else:
-            self._is_stalled = False
+            return
+        self._is_stalled = len(led) < len(selected)
+        self._assign(ends)
+        # A busy topic always has an open transaction, but not the same one.
+        before, self._open_at = self._open_at, transactions.first_offsets
+        self._held = [
+            HeldPartition(each.partition, offset)
+            for each, offset in sorted(self._open_at.items())
+            if before.get(each) == offset
+        ]
+
+    def _assign(self, ends: Mapping[int, int]) -> None:
+        """Begin to read those of these partitions that the consumer does not have yet."""
+        assigned = set(self._consumer.assignment)
+        new = {TopicPartition(self._selection.topic, partition) for partition in ends} - assigned
+        self._consumer.assign(sorted(assigned | new))
+        for each in new:
+            # A partition without a position was added after the positions, and is read from its start.
+            if (position := self._unassigned.pop(each.partition, None)) is not None:
+                self._consumer.seek(each, min(position, ends[each.partition]))
 
     async def next_event(self) -> MessageTailEvent:
         """Collect records for EVENT_S. Raises OttlaError."""
@@ -95,17 +123,20 @@ class TopicTail:
         for _, _, record in sorted(self._matches):
             views.append(await self._viewer.view_record(record, PREVIEW, self._selection.format))
             await self._yield_budget.pause()
-        positions = {
+        positions = self._unassigned | {
             partition.partition: self._consumer.position(partition) or 0 for partition in self._consumer.assignment
         }
         event = MessageTailEvent(
-            views, self._skipped, encode_positions(positions), self._matcher.problems, self._is_stalled
+            views, self._skipped, encode_positions(positions), self._matcher.problems, self._is_stalled, self._held
         )
         self._matches.clear()
         self._buffered_bytes = self._skipped = 0
         return event
 
     async def _poll_once(self, timeout_s: float) -> None:
+        if not self._consumer.assignment:
+            await asyncio.sleep(timeout_s)
+            return
         try:
             records = await self._consumer.poll(timeout_s, POLLED_MAX)
         except UnreadableRecordsError as error:

@@ -1,12 +1,15 @@
 """An action does what its dialog has said, and its button is there exactly if its call is allowed."""
 
 import re
+from base64 import b64decode
+from itertools import cycle
 
 import pytest
+from confluent_kafka.admin import AdminClient
 from playwright.sync_api import expect
 
 from ottla.client.security.acl_roles import allowing_acls, handler_acls
-from ottla.sync import Admin, Consumer
+from ottla.sync import Admin, Consumer, Producer
 from ottla.v1 import admin_pb2
 from tests.integration.console.failing_app import running_app
 from tests.integration.console.operations_client import OperationsClient, running_secure_node
@@ -20,7 +23,7 @@ TOPIC, GROUP, CLUSTER = (getattr(admin_pb2, f"ACL_RESOURCE_TYPE_{kind}") for kin
 
 @pytest.fixture(scope="module")
 def api(tmp_path_factory):
-    settings = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}
+    settings = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0", "lab.enable": "true"}
     for client in running_secure_node(tmp_path_factory.mktemp("actions"), settings):
         client.get_when("/dead-letters", bool)
         yield client
@@ -169,7 +172,7 @@ def test_a_truncation_counts_its_records(api, tab):
     api.do("POST", "/topics", topic="events", partitions=1)
     fail(api, "events", "", "abcde")
     page = visit(tab, api, "/topics/events")
-    for offset, outcome in (("3", "Deleted 3 records in 1 partition."), ("2", "There was nothing to delete.")):
+    for offset, outcome in (("3", "Deleted 3 records in 1 partition."), ("2", "Nothing was deleted.")):
         dialog = open_dialog(page, "Truncate")
         dialog.get_by_label("Records").select_option("offset")
         dialog.get_by_label("Partition").fill("0")
@@ -218,3 +221,139 @@ def test_a_group_without_a_commit_shows_its_first_record_and_is_reset(api, tab):
     click(dialog, "Dry run")
     submit(dialog, "Reset the offsets")
     assert [position["committed_offset"] for position in api.do("GET", "/groups/new")["positions"]] == [1]
+
+
+def call(api, method, **body):
+    answer = api.ask_listener("POST", f"/ottla.v1.MessagingService/{method}", body)
+    assert answer.status == 200, answer.body
+    return answer.body
+
+
+def pull(api, name, count):
+    """Pull jobs of the topic for the group of the same name."""
+    jobs = []
+    while len(jobs) < count:
+        found = call(api, "Pull", group=name, topics=[name], maxWaitMs=20_000, ackDeadlineMs=600_000)
+        assert found.get("records"), jobs
+        jobs += found["records"]
+    return jobs
+
+
+def nack_jobs(api, name, values, exceptions=("Failure",), **how):
+    """Create a topic with these jobs, and let a new group of the same name fail on them."""
+    api.do("POST", "/topics", topic=name, partitions=1)
+    with Producer(api.cluster.admin_access()) as producer:
+        for value in values:
+            producer.send(name, value)
+    nacks = [
+        {"ackId": job["ackId"], "reason": {"name": exception, "message": "too slow"}, **how}
+        for job, exception in zip(pull(api, name, len(values)), cycle(exceptions))
+    ]
+    call(api, "Acknowledge", group=name, nack=nacks)
+
+
+def test_retries_need_neither_dead_letters_nor_other_rights_and_keep_their_reasons(api, tab):
+    nack_jobs(api, "pulled", [b"1", b"2"], ["bank.Timeout", "db.Timeout"], delayMs=3_600_000)
+    user = add_user(api, "retrier", allowing_acls("User:retrier", ["read", "write"], TOPIC, "pulled.pulled.retry-log"))
+    for client in (api, user):
+        page = visit(tab, client, "/retries")
+        expect(rows(page, "Groups with retries").filter(has_text="pulled")).to_contain_text("bank.Timeout (1)")
+    page.get_by_role("link", name="pulled").click()
+    expect(page.get_by_role("link", name="db.Timeout 1")).to_be_visible()
+    page.get_by_role("link", name="bank.Timeout 1").click()
+    submit(open_dialog(page, "Give up 1 matching"), "Give up")
+    call(api, "Pull", group="pulled", topics=["pulled"], maxWaitMs=1)
+    expect(page.locator(".empty")).to_contain_text("is waiting for a retry.This covers only the 1 log that")
+    page = visit(tab, api, "/dead-letters?group=pulled")
+    expect(rows(page, "Dead letters")).to_contain_text(["bank.Timeout too slow (given up by a user)"])
+
+
+@pytest.mark.parametrize(("name", "value"), [("crlf", b"one\r\ntwo\r\n"), ("mixed", b"one\r\ntwo\nthree\rfour")])
+def test_an_edit_changes_only_what_was_typed(api, tab, name, value):
+    nack_jobs(api, name, [value], reject=True)
+    api.get_when(f"/groups/{name}/dead-letters", lambda found: found["matching"])
+    page = visit(tab, api, f"/dead-letters?group={name}&number=0")
+    field = open_dialog(page, "Edit").get_by_label("Value")
+    field.fill(field.input_value().replace("two", "2").replace("one", "1\nnew"))
+    click(page, "Save")
+    click(page, "Redrive")
+    (job,) = pull(api, name, 1)
+    assert b64decode(job["record"]["value"]) == value.replace(b"two", b"2").replace(b"one", b"1\r\nnew")
+
+
+def test_dead_letters_of_a_deleted_topic_are_not_redriven(api, tab):
+    nack_jobs(api, "gone", [b"job"] * 7, reject=True)
+    api.get_when("/groups/gone/dead-letters", lambda found: found["matching"] == 7)
+    api.do("DELETE", "/topics/gone")
+    page = visit(tab, api, "/dead-letters?group=gone")
+    dialog = open_dialog(page, "Redrive all 7")
+    click(dialog, "Redrive")
+    expect(dialog.get_by_role("alert")).to_contain_text("7 dead letters of gone-0 (the topic was deleted)")
+    assert api.do("GET", "/groups/gone/dead-letters")["matching"] == 7
+
+
+def test_the_dialog_and_the_page_say_how_long_records_are_kept(api, tab):
+    page = visit(tab, api, "/topics")
+    dialog = open_dialog(page, "Create topic")
+    said = page.locator(".retention")
+    expect(said).to_have_text("Records are kept for ever.")
+    dialog.get_by_label("Name").fill("table")
+    dialog.get_by_label("Old records").select_option("delete")
+    expect(dialog.locator("input:invalid")).to_have_accessible_name("Retention in hours")
+    dialog.get_by_label("Retention in hours").fill("48")
+    expect(said).to_have_text("Records are deleted after 2 d.")
+    dialog.get_by_label("Old records").select_option("compact")
+    submit(dialog, "Create")
+    expect(said).to_have_text("Records are deleted only when their key has a newer one.")
+    api.do("POST", "/topics/table/settings", set={"retention.ms": "3600000"})
+    page = visit(tab, api, "/topics/table/settings?own=1")
+    expect(rows(page, "Settings").filter(has_text="3600000")).to_contain_text("does not apply")
+    api.do("POST", "/topics/table/settings", set={"cleanup.policy": "compact,delete"})
+    visit(tab, api, "/topics/table")
+    expect(said).to_have_text("Records are deleted after 1 h, or when their key has a newer one.")
+
+
+def test_an_error_of_a_dialog_names_no_flag(api):
+    api.do("POST", "/topics", topic="filled", partitions=1)
+    fail(api, "filled", "", "a")
+    for method, path in (
+        ("POST", "/topics/filled/partitions"),
+        ("GET", "/groups/none/reset-plan?topic=filled&to=shift&value=1"),
+    ):
+        status, body = api.call(method, path, total=2)
+        assert (status, "filled" in body["error"], "--" in body["error"]) == (400, True, False), body
+
+
+def test_failed_logins_are_counted_for_their_clients(api, tab):
+    add_user(api, "forgetful", allowing_acls("User:forgetful", ["describe"], GROUP, "*"))
+    assert OperationsClient(api.cluster, "forgetful", "wrong").ask_listener("GET", "/metrics").status == 401
+    kafka = AdminClient(
+        {
+            "bootstrap.servers": api.cluster.nodes[0].kafka,
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": str(api.cluster.security.ca),
+            "sasl.mechanism": "PLAIN",
+            "sasl.username": "forgetful",
+            "sasl.password": "wrong",
+        }
+    )
+    with kafka:
+        page = visit(tab, api, "/clients?q=forgetful&period=total")
+        for listener in ("HTTP", "KAFKA"):
+            row = rows(page, "Traffic").filter(has_text=listener)
+            expect(row.filter(has_text="SASL_AUTHENTICATION_FAILED")).to_have_count(1)
+    expect(rows(page, "Errors").filter(has_text="SASL_AUTHENTICATION_FAILED")).to_contain_text("A login has failed")
+
+
+def test_the_load_is_offered_only_with_the_rights_on_its_topic(api, tab):
+    user = add_user(api, "breaker", allowing_acls("User:breaker", ["alter"], CLUSTER, "kafka-cluster"))
+    page = visit(tab, user, "/lab")
+    expect(page.get_by_role("button", name="Kill the leader")).to_be_visible()
+    expect(page.get_by_text("The load needs ALTER on the cluster, WRITE on ottla-lab")).to_be_visible()
+    expect(page.get_by_role("button", name="Start the load")).to_have_count(0)
+    for kind in ("topic", "group"):
+        expect(visit(tab, user, f"/{kind}s").locator(".empty")).to_contain_text(f"no {kind} that you may describe")
+    with Admin(api.cluster.admin_access()) as admin:
+        admin.create_acls(allowing_acls("User:breaker", ["write", "create"], TOPIC, "ottla-lab"))
+    click(visit(tab, user, "/lab"), "Start the load")
+    expect(page.locator(".lab-load")).to_contain_text("0 failed")

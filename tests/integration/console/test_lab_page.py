@@ -13,6 +13,7 @@ import msgspec
 import pytest
 from playwright.sync_api import Locator, expect
 
+from ottla.common.clock import wall_ms
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
@@ -96,6 +97,37 @@ def test_killing_the_leader_that_serves_the_page_draws_the_failover(lab: LocalCl
     expect(page.get_by_role("table", name="Members").get_by_text("Follower")).to_have_count(2)
     expect(page.get_by_role("table", name="Metadata log")).to_contain_text(f"node {leader.node_id} is unfenced")
     tab.check_page()
+
+
+def test_the_loss_of_the_majority_is_an_outage_until_service_resumes(lab: LocalCluster, tab: ConsoleTab) -> None:
+    tab.expects_failed_requests = True
+    tab.visit(lab.nodes[0].http, "/lab")
+    name = tab.page.locator(".lab-node", has_text="Quorum leader").get_attribute("aria-label") or ""
+    leader = lab.node(int(name.split()[1]))
+    followers = [node.node_id for node in lab.nodes if node != leader]
+    tab.visit(leader.http, "/failovers")
+    newest = tab.page.get_by_role("table", name="Outages").locator("tbody tr[aria-rowindex]").first
+    before_ms = wall_ms()
+    for node_id in followers:
+        lab.pause(node_id)
+    paused_ms = wall_ms()
+    try:
+        expect(newest).to_contain_text(re.compile(r"Not yet.*began ([5-9]|\d\d)"))
+    finally:
+        resumed_ms = wall_ms()
+        for node_id in followers:
+            lab.resume(node_id)
+    expect(newest).to_contain_text(re.compile(r"Node \d[\d.]+\ss"))
+    outage = ask_api(leader, "/failovers")["outages"][0]
+    assert before_ms - 2000 < outage["began_ms"] < paused_ms + 100 < resumed_ms <= outage["ended_ms"] + 100
+    tab.check_page()
+
+
+def test_a_step_whose_beginning_is_unknown_has_no_duration(lab: LocalCluster, tab: ConsoleTab) -> None:
+    tab.visit(lab.nodes[0].http, "/failovers")
+    (failover,) = failovers(*fenced(57, 10, BUSY))
+    tab.page.evaluate(DRAW_FAILOVER, msgspec.to_builtins(failover))
+    expect(tab.page.locator("#drawn").get_by_role("list", name="Steps").locator(".lane-time")).to_have_text(["–"])
 
 
 def test_a_late_record_does_not_dwarf_the_steps_of_a_failover(lab: LocalCluster, tab: ConsoleTab) -> None:

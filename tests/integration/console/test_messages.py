@@ -256,3 +256,79 @@ def test_no_operation_shows_a_masked_field(node: LocalCluster) -> None:
         records = next(each["records"] for each in stream_events(response) if each["records"])
     assert json.loads(records[0]["value"]["text"]) == {"card": "***", "total": 5}
     assert search(node, "payments", text="4111", format="text")[0] == []
+
+
+@pytest.mark.needs("chromium")
+def test_a_time_finds_imported_records_or_says_where_it_has_stopped(node: LocalCluster, tab: ConsoleTab) -> None:
+    create_topic(node, "imported")
+    append_batches(node.bootstrap, "imported", 0, [batch_of([b"new"], START_MS), batch_of([b"old"] * 246, 1000)])
+    address, status = "/topics/imported/messages?from_ms=1100&to_ms=1153", tab.page.locator(".list-status")
+    tab.visit(node.nodes[0].http, address)
+    expect(status).to_have_text("54 matches in 247 records")
+
+    append_batches(node.bootstrap, "imported", 0, [batch_of([b""] * 10_000, START_MS, Compression.LZ4)] * 10)
+    tab.visit(node.nodes[0].http, address)
+    expect(status).to_have_text("0 matches in 0 records; others were not read")
+    expect(tab.page.get_by_text("It leaves out 100,247 records")).to_be_visible()
+    expect(tab.page.locator(".empty")).to_have_text("No record in what was read so far")
+    button(tab, "Search them, too").click()
+    expect(status).to_have_text("54 matches in 100,247 records")
+
+    tab.visit(node.nodes[0].http, "/topics/imported")
+    button(tab, "Truncate").click()
+    dialog = tab.page.get_by_role("dialog")
+    dialog.get_by_label("Records").select_option("time")
+    dialog.get_by_label("Time (local)").fill("2000-01-01T00:00")
+    dialog.get_by_label("to confirm").fill("imported")
+    button(tab, "Delete the records").click()
+    expect(tab.page.locator(".toast")).to_contain_text("Nothing was deleted. Deleting stops at each partition's first")
+
+
+@pytest.mark.needs("chromium")
+def test_a_download_says_that_its_limit_leaves_records_out(node: LocalCluster, tab: ConsoleTab) -> None:
+    create_topic(node, "many")
+    append_batches(node.bootstrap, "many", 0, [batch_of([b""] * 10_000, START_MS, Compression.LZ4)] * 10)
+    tab.visit(node.nodes[0].http, "/topics/many/messages")
+    button(tab, "Download").click()
+    dialog = tab.page.get_by_role("dialog")
+    append_batches(node.bootstrap, "many", 0, [batch_of([b""] * 500, START_MS)])
+    dialog.get_by_role("button", name="Download").click()
+    expect(dialog.get_by_role("status")).to_contain_text("may lack the newest 500")
+    dialog.get_by_label("At most").fill("100500")
+    expect(dialog.get_by_role("status")).to_have_count(0)
+    with tab.page.expect_download() as download:
+        dialog.get_by_role("button", name="Download").click()
+    assert download.value.path().read_bytes().count(b"\n") == 100_500
+
+
+@pytest.mark.needs("chromium")
+def test_a_tail_names_the_transaction_that_holds_it_back(node: LocalCluster, tab: ConsoleTab) -> None:
+    create_topic(node, "held")
+    tab.visit(node.nodes[0].http, "/topics/held/messages?live=1")
+    status = tab.page.locator(".list-status")
+    expect(status).to_have_text("Live: 0 new records")
+    with Producer(node.bootstrap, transactional_id="slow") as producer, producer.transaction() as transaction:
+        transaction.send("held", b"pending").result()
+        append_batches(node.bootstrap, "held", 0, [batch_of([b"behind it"], START_MS)])
+        expect(status).to_have_text("Waiting for a transaction: 0 new records")
+        expect(tab.page.get_by_text("open transaction at offset 0 of partition 0")).to_be_visible()
+        expect(tab.page.get_by_text("This topic has no records")).to_have_count(0)
+    expect(status).to_have_text("Live: 2 new records")
+
+
+@pytest.mark.needs("chromium")
+def test_a_name_keeps_its_case_in_an_error(node: LocalCluster, tab: ConsoleTab) -> None:
+    create_topic(node, "lower")
+    tab.expects_failed_requests = True
+    tab.visit(node.nodes[0].http, "/topics/lower/messages?partitions=5")
+    expect(tab.page.get_by_role("alert")).to_contain_text("lower has 1 partition")
+
+
+@pytest.mark.needs("chromium")
+@pytest.mark.parametrize("missing", ["app.js", "ui/api.js", "*.js"])
+def test_a_script_that_does_not_load_is_an_error(node: LocalCluster, tab: ConsoleTab, missing: str) -> None:
+    tab.expects_failed_requests = True
+    tab.page.route(f"**/static/{missing}", lambda route: route.abort())
+    tab.page.goto(f"http://{node.nodes[0].http}/")
+    expect(tab.page.get_by_role("alert")).to_contain_text("could not be loaded")
+    expect(tab.page.get_by_text("Loading the Ottla console")).to_be_hidden()

@@ -94,6 +94,7 @@ def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalClust
     dialog = open_dialog(page, "Create topic")
     dialog.get_by_label("Name").fill("events")
     dialog.get_by_label("Partitions").fill("2")
+    dialog.get_by_label("Old records").select_option("delete")
     dialog.get_by_label("Retention in hours").fill("2")
     submit(dialog, "Create")
     expect(rows(page, "Partitions")).to_have_count(2)

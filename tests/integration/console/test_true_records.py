@@ -25,6 +25,7 @@ def cluster(tmp_path_factory):
     with registry() as server:
         schema = {"type": "record", "name": "User", "fields": [{"name": "card", "type": "string"}]}
         server.register("users-value", {"schema": json.dumps(schema)})
+        server.register("users-key", {"schemaType": "JSON", "schema": '{"type": "object"}'})
         settings = {
             "console.masking.rules": '[{"topics": "masked", "fields": ["card"]}]',
             "console.schema.registry.url": server.url,
@@ -60,6 +61,17 @@ def test_a_download_has_the_produced_bytes_whatever_a_panel_shows(cluster, tab):
     ]
     formats = [json.loads(line)["value_format"] for line in download(tab, "decoded")]
     assert formats[::-1] == ["msgpack", "msgpack", "tombstone", "text", "json", "json", "binary", "avro"]
+
+
+def test_records_with_the_ids_of_a_registry_are_decoded_and_searched(cluster, tab):
+    create_topic(cluster, "users")
+    send(cluster, "users", [AVRO, AVRO.replace(b"anna", b"bert")], key=b'\0\0\0\0\2{"id":7}')
+    send(cluster, "users", [b"\0\0\0\0\x63\x08carl"])
+    tab.visit(cluster.node(1).http, "/topics/users/messages?partition=0&offset=2")
+    expect(tab.page.get_by_role("region", name="Record")).to_contain_text("99")
+    tab.visit(cluster.node(1).http, '/topics/users/messages?text="card":"bert"')
+    expect(tab.page.locator(".list-status")).to_have_text("1 match in 3 records")
+    expect(rows(tab)).to_contain_text([re.compile(r'{"id":7}.*{"card":"bert"}')])
 
 
 def test_a_masked_download_cannot_be_imported(cluster, tab):
@@ -136,14 +148,46 @@ def test_a_tail_is_not_live_while_the_cluster_has_no_quorum(cluster, tab):
     expect(rows(tab)).to_contain_text(["MessagePack {}"])
 
 
-def test_a_tail_that_moves_to_another_node_says_that_it_has_restarted(cluster, tab):
+def test_an_offline_partition_is_named_and_hides_no_other(cluster, tab):
+    with Admin(cluster.bootstrap) as admin:
+        admin.create_topic("split", assignments=[[1], [3]], configs={"min.insync.replicas": "1"})
+        for partition in (0, 1):
+            send(cluster, "split", [b"old %d" % partition], partition=partition)
+        cluster.stop(3)
+    try:
+        tab.expects_failed_requests = True
+        tab.visit(cluster.node(1).http, "/topics/split/messages")
+        status = tab.page.locator(".list-status")
+        expect(status).to_have_text("1 of 1 record; others were not read")
+        expect(tab.page.get_by_text("lacks the records of 1 partition that had no leader: 1.")).to_be_visible()
+        button(tab, "Download").click()
+        dialog = tab.page.get_by_role("dialog")
+        dialog.get_by_role("button", name="Download").click()
+        expect(dialog.get_by_role("alert")).to_contain_text("would lack records, because split-1 has no leader")
+        button(tab, "Cancel").click()
+        button(tab, "Live tail").click()
+        send(cluster, "split", [b"new 0"], partition=0)
+        expect(status).to_have_text("Waiting for a leader: 1 new record")
+    finally:
+        cluster.start(3)
+    expect(status).to_have_text("Live: 1 new record")
+    button(tab, "Search again").click()
+    expect(rows(tab)).to_contain_text(["new 0", "old 1", "old 0"])
+
+
+def test_a_tail_that_moves_to_another_node_continues_from_its_position(cluster, tab):
     create_topic(cluster, "moved")
     tab.expects_failed_requests = True
     tab.visit(cluster.node(1).http.replace("127.0.0.1", "localhost"), "/topics/moved/messages?live=1")
-    expect(tab.page.locator(".list-status")).to_contain_text("Live")
-    expect(tab.page.get_by_text("has restarted")).to_have_count(0)
+    status = tab.page.locator(".list-status")
+    expect(status).to_contain_text("Live")
+    send(cluster, "moved", [b"before"])
+    expect(status).to_have_text("Live: 1 new record")
+    # The page moves only after the gap has its records.
+    tab.page.route("**/livez", lambda route: route.abort())
     cluster.kill(1)
-    send(cluster, "moved", [b"in the gap"])
+    send(cluster, "moved", [b"in the gap"] * 246)
+    tab.page.unroute("**/livez")
     expect(tab.page).to_have_url(re.compile(r"^http://127\.0\.0\.1"))
-    expect(tab.page.get_by_text("The live tail has restarted here, because node 1")).to_be_visible()
-    expect(rows(tab)).to_contain_text(["in the gap"])
+    expect(status).to_have_text("Live: 247 new records")
+    expect(tab.page.get_by_role("table", name="Records")).to_have_attribute("aria-rowcount", "248")

@@ -57,7 +57,7 @@ def test_only_new_records_are_read_until_the_topic_is_recreated() -> None:
     log = CountedLog(10)
     log.view()
     log.end = 12
-    assert log.view() == (list(range(12)), LogCoverage())
+    assert log.view() == (list(range(12)), LogCoverage(logs=1))
     assert log.records_read == 12
     log.topic, log.end = log.topic._replace(topic_id="second"), 2
     assert log.view()[0] == [0, 1]
@@ -68,7 +68,7 @@ def test_a_long_topic_shows_its_newest_records_and_says_so(monkeypatch: pytest.M
     log = CountedLog(9)
     log.view()
     log.end = 100
-    assert log.view() == (list(range(92, 100)), LogCoverage(skipped=92))
+    assert log.view() == (list(range(92, 100)), LogCoverage(skipped=92, logs=1))
 
 
 def test_a_long_topic_also_shows_the_older_dead_letters_that_are_open(monkeypatch):
@@ -80,10 +80,10 @@ def test_a_long_topic_also_shows_the_older_dead_letters_that_are_open(monkeypatc
 
 def test_a_request_without_time_reads_one_batch_and_says_what_is_unread(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_summaries, "READ_S", 0)
-    assert CountedLog(10).view() == ([0, 1, 2], LogCoverage(unread=7))
+    assert CountedLog(10).view() == ([0, 1, 2], LogCoverage(unread=7, logs=1))
 
 
 def test_a_partition_without_a_leader_is_named() -> None:
     log = CountedLog(10)
     log.topic = log.topic._replace(leaders=(-1,))
-    assert log.view() == ([], LogCoverage(problems=["billing.dead-letters-0 has no leader"]))
+    assert log.view() == ([], LogCoverage(problems=["billing.dead-letters-0 has no leader"], logs=1))

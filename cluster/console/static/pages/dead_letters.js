@@ -36,11 +36,12 @@ const COLUMNS = [
 ];
 
 function Overview() {
-  const empty = (coverage) => html`<${parts.NoFailures} title="There are no open dead letters." coverage=${coverage} command="ottla new my-app"
+  const empty = (coverage) => html`<${parts.NoFailures} title="There are no open dead letters." coverage=${coverage}
     needed="each group's topic GROUP.dead-letters">
-    The handlers of an ottla.App give up on a record after its last attempt. It then waits here until somebody redrives or discards it.
+    A record is given up after its last attempt by a worker of Consume, Pull or an ottla.App.
+    It then waits here until somebody redrives or discards it.
   <//>`;
-  return html`<${Page} title="Dead letters" subtitle="Records that handlers have given up on. Choose a group to inspect, edit and redrive them.">
+  return html`<${Page} title="Dead letters" subtitle="Records that workers have given up on. Choose a group to inspect, edit and redrive them.">
     <${Loaded} result=${useLive("/dead-letters")}>
       ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla dead-letters list GROUP" />
         <${Card} flush>

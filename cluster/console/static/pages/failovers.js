@@ -1,8 +1,9 @@
-// The latest failovers, and the picture of one of them.
+// The latest outages and failovers, and the picture of one of them.
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Stat, Stats } from "../ui/components.js";
-import { dateTime, duration, number } from "../ui/format.js";
+import { dateTime, duration, number, UNKNOWN } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { useQuery, withQuery } from "../ui/location.js";
+import { MissingNodes } from "../ui/missing_nodes.js";
 import { html } from "../ui/preact.js";
 import { useSession } from "../ui/session.js";
 import { Table } from "../ui/table.js";
@@ -19,6 +20,12 @@ const COLUMNS = [
   { key: "new_leaders_after_ms", label: "New leaders after", numeric: true, format: duration },
   { key: "record_wait_ms", label: "Wait for the next record", numeric: true, optional: true, format: duration },
 ];
+const OUTAGE_COLUMNS = [
+  { key: "began_ms", label: "Majority lost", format: dateTime },
+  { key: "ended_ms", label: "Service resumed", cell: (row) => (row.ended_ms ? dateTime(row.ended_ms) : html`<${Badge} tone="critical">Not yet<//>`) },
+  { key: "leader", label: "Controller", optional: true, format: (id) => (id === null ? UNKNOWN : `Node ${id}`) },
+  { key: "duration", label: "Duration", numeric: true, cell: (row) => (row.ended_ms ? duration(row.ended_ms - row.began_ms) : html`began <${Ago} ms=${row.began_ms} />`) },
+];
 
 function Selected({ failover }) {
   const { began_ms, new_leaders_after_ms, record_wait_ms, moved, leaderless, errors } = failover;
@@ -34,10 +41,10 @@ function Selected({ failover }) {
     <//>`;
 }
 
-function NoFailovers() {
+function NoFailovers({ unknown }) {
   const { lab_enabled } = useSession();
   return html`<${Card}>
-    <${Empty} title="No failover since these nodes started." command=${lab_enabled ? undefined : "ottla demo"}>
+    <${Empty} title="No failover since these nodes started." unknown=${unknown} command=${lab_enabled ? undefined : "ottla demo"}>
       When a node dies, stops responding or shuts down, this page shows how the others take over.${" "}
       ${lab_enabled ? html`<a href="/lab">Kill a node in the lab</a> to see one.` : "The demo shows one on a cluster of its own."}
     <//>
@@ -49,7 +56,12 @@ export default function Failovers() {
   const result = useLive(withQuery("/failovers", { id }));
   return html`<${Page} title="Failovers" subtitle="The nodes measure each step, and keep the latest failovers in memory.">
     <${Loaded} result=${result}>
-      ${({ failovers, selected }) => html`
+      ${({ failovers, selected, outages, missing_nodes }) => html`
+        <${MissingNodes} nodes=${missing_nodes}>Failovers and outages may be missing, or may have ended.<//>
+        ${outages.length > 0 &&
+        html`<${Card} title="Outages" note="Without a majority of the voters there is no controller, and no node serves clients." flush>
+          <${Table} fixed label="Outages" columns=${OUTAGE_COLUMNS} rows=${outages} rowKey=${(row) => row.began_ms} rowTone=${(row) => !row.ended_ms && "critical"} />
+        <//>`}
         ${id && !selected && html`<${Notice} tone="warning" title="This failover is no longer in the nodes' history." />`}
         ${selected && html`<${Selected} failover=${selected} />`}
         ${failovers.length
@@ -57,7 +69,7 @@ export default function Failovers() {
               <${Table} label="Latest failovers" columns=${COLUMNS} rows=${failovers} rowKey=${(row) => row.id}
                 rowTone=${(row) => row.id === selected?.id && "accent"} />
             <//>`
-          : html`<${NoFailovers} />`}`}
+          : !outages.length && html`<${NoFailovers} unknown=${missing_nodes.length > 0} />`}`}
     <//>
   <//>`;
 }

@@ -5,6 +5,7 @@ import { useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
 import { html, useMemo } from "../ui/preact.js";
+import { useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { behindMs, GroupStatus, statusOf } from "./group/status.js";
 
@@ -54,9 +55,10 @@ function GroupTable({ groups, unknown }) {
   const [{ q = "" }] = useQuery();
   const text = q.trim().toLowerCase();
   const rows = useMemo(() => groups.filter((each) => [each.group, ...each.topics].some((name) => name.toLowerCase().includes(text))), [groups, text]);
+  const maySeeAll = useRights({ group: "*" })("DescribeGroups") !== false;
   const empty = groups.length
     ? html`<${Empty} title="No group matches." unknown=${unknown} />`
-    : html`<${Empty} title="There are no groups yet." unknown=${unknown} command="ottla consume orders --group billing">A group exists as soon as a consumer joins it.<//>`;
+    : html`<${Empty} title=${maySeeAll ? "There are no groups yet." : "There is no group that you may describe."} unknown=${unknown} command="ottla consume orders --group billing">A group exists as soon as a consumer joins it.<//>`;
   return html`<div class="row toolbar">
       <${Search} label="Filter by group or topic" />
       <span class="muted count">${number(rows.length)} of ${plural(groups.length, unknown ? "known group" : "group")}</span>

@@ -14,6 +14,7 @@ import { applyFault, continuePlan, DEFAULT_RATE, load, pending, startLoad, stopL
 
 await loadStyles(import.meta.url);
 
+const LOAD_TOPIC = "ottla-lab";
 const CHART_MS = 30_000;
 const DOTS_MAX = 36;
 const RATES = [DEFAULT_RATE, 1000, 5000];
@@ -88,7 +89,14 @@ function LoadFigures({ samples, marks }) {
   </div>`;
 }
 
-function LoadCard({ chosen, onChoose, marks, mayAct }) {
+/** Returns whether the user has the rights on the load's topic; undefined until that is known. */
+function useLoadRights() {
+  const may = useRights({ topic: LOAD_TOPIC });
+  const topics = useLive(may("Produce") && !may("CreateTopics") ? "/topics" : null).data?.topics;
+  return may("Produce") && (may("CreateTopics") || topics?.some((each) => each.name === LOAD_TOPIC));
+}
+
+function LoadCard({ chosen, onChoose, marks, mayAct, mayLoad }) {
   const { rate, samples } = useStore(load);
   const choose = (each) => {
     onChoose(each);
@@ -96,11 +104,14 @@ function LoadCard({ chosen, onChoose, marks, mayAct }) {
   };
   const actions = html`<${Choice} label="Records per second" options=${RATES.map((each) => [each, `${number(each)}/s`])} value=${rate ?? chosen} onChange=${choose} />
     <button type="button" onClick=${() => (rate ? stopLoad() : startLoad(chosen))}>${rate ? "Stop the load" : "Start the load"}</button>`;
-  const note = html`A producer writes to <code>ottla-lab</code> with acks=all, for at most ten minutes.`;
-  return html`<${Card} title="Load" note=${note} actions=${mayAct && actions}>
+  const note = html`A producer writes to <code>${LOAD_TOPIC}</code> with acks=all, for at most ten minutes.`;
+  const idle = mayAct === false || mayLoad === false
+    ? `The load needs ALTER on the cluster, WRITE on ${LOAD_TOPIC}, and CREATE while that topic does not exist.`
+    : "Start the load to see how a fault affects a client.";
+  return html`<${Card} title="Load" note=${note} actions=${mayAct && mayLoad && actions}>
     ${samples.length
       ? html`<${LoadFigures} samples=${samples} marks=${marks} />`
-      : html`<p class="lab-load waiting muted" role="status">${rate ? "The producer is starting…" : "Start the load to see how a fault affects a client."}</p>`}
+      : html`<p class="lab-load waiting muted" role="status">${rate ? "The producer is starting…" : idle}</p>`}
   <//>`;
 }
 
@@ -119,6 +130,7 @@ export default function Lab() {
   const [query, setQuery] = useQuery();
   const [lab, failovers] = [useLive("/lab"), useLive("/failovers?limit=5").data];
   const mayAct = useRights()("/api/v1/lab");
+  const mayLoad = useLoadRights();
   const next = useStore(pending);
   const rate = RATES.includes(Number(query.rate)) ? Number(query.rate) : DEFAULT_RATE;
   useEffect(() => {
@@ -129,8 +141,8 @@ export default function Lab() {
   // An isolated node may still regard itself as the leader.
   const leaders = lab.data?.nodes.filter((each) => each.role === "leader") ?? [];
   const leader = leaders.find((each) => !each.fault) ?? leaders[0];
-  const canKill = leader?.faults.includes("kill") && !leader.fault && !next;
-  const killLeader = () => applyFault({ node_id: leader.node_id, fault: "kill" }, load.value.rate ?? rate);
+  const canKill = leader?.faults.includes("kill") && !leader.fault && !next && mayLoad !== undefined;
+  const killLeader = () => applyFault({ node_id: leader.node_id, fault: "kill" }, load.value.rate ?? (mayLoad ? rate : null));
   const action = html`<${ActionButton} class="primary danger" disabled=${!canKill} action=${killLeader}>Kill the leader<//>`;
   const marks = failovers?.failovers.map((each) => ({ ms: each.began_ms })) ?? [];
   return html`<${Page} title="Lab" subtitle="Break a node and watch the others take over. Every fault ends automatically." actions=${mayAct && action}>
@@ -138,7 +150,7 @@ export default function Lab() {
       ${({ nodes }) => html`<div class="columns narrow">
           ${nodes.map((node) => html`<${NodeCard} key=${node.node_id} node=${node} isLeader=${node === leader} mayAct=${mayAct} />`)}
         </div>
-        <${LoadCard} chosen=${rate} onChoose=${(each) => setQuery({ rate: each })} marks=${marks} mayAct=${mayAct} />
+        <${LoadCard} chosen=${rate} onChoose=${(each) => setQuery({ rate: each })} marks=${marks} mayAct=${mayAct} mayLoad=${mayLoad} />
         <${LatestFailover} failover=${failovers?.selected} />`}
     <//>
   <//>`;

@@ -1,12 +1,11 @@
 // The messages of a topic: the newest ones, a search, or a live tail. One of them can be open beside the list.
-import { API } from "../ui/api.js";
 import { Card, Choice, Empty, Failure, Meter, Notice, TopicPage } from "../ui/components.js";
 import { DialogButton } from "../ui/dialog.js";
 import { commandLine, dateTime, number, plural, sentence } from "../ui/format.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
-import { html, loadStyles, useEffect, useMemo, useRef, useState, useStore } from "../ui/preact.js";
+import { html, loadStyles, useEffect, useMemo, useRef, useStore } from "../ui/preact.js";
 import { PayloadPreview, visible } from "../ui/record.js";
-import { arrival, useRights } from "../ui/session.js";
+import { arrival, luggage, useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { DownloadDialog, ProduceDialog } from "./messages_dialogs.js";
 import { MessageList, ROWS_MAX } from "./messages_list.js";
@@ -15,7 +14,8 @@ import { CONDITIONS, SearchForm } from "./messages_search.js";
 
 await loadStyles(import.meta.url);
 
-const TAIL_LABELS = { connecting: "Connecting", connected: "Live", stalled: "Waiting for a leader", disconnected: "Not connected", ended: "Stopped" };
+const NAMED_MAX = 10;
+const TAIL_LABELS = { connecting: "Connecting", connected: "Live", stalled: "Waiting for a leader", held: "Waiting for a transaction", disconnected: "Not connected", ended: "Stopped" };
 
 /** A search that has only a beginning continues from there. */
 function orderOf(query) {
@@ -23,9 +23,16 @@ function orderOf(query) {
   return query.order ?? (hasOnlyStart ? "oldest" : "newest");
 }
 
+/** Returns the state of the tail from which another node has sent the user here. Only the first list gets it. */
+function takeMovedTail() {
+  const moved = arrival.has("positions") && Object.fromEntries(arrival);
+  arrival.delete("positions");
+  return moved;
+}
+
 function useMessageList(topic, query) {
-  const selection = { ...Object.fromEntries(CONDITIONS.map((name) => [name, query[name]])), order: orderOf(query) };
-  const list = useMemo(() => new MessageList(path`/topics/${topic}/messages`, selection), [topic, JSON.stringify(selection)]);
+  const selection = { ...Object.fromEntries(CONDITIONS.map((name) => [name, query[name]])), order: orderOf(query), exhaustive: query.exhaustive };
+  const list = useMemo(() => new MessageList(path`/topics/${topic}/messages`, selection, takeMovedTail()), [topic, JSON.stringify(selection)]);
   useEffect(() => {
     list.search();
     return () => list.close();
@@ -33,8 +40,15 @@ function useMessageList(topic, query) {
   const state = useStore(list.state);
   const isLive = Boolean(query.live && state.last);
   useEffect(() => (isLive ? list.follow() : undefined), [list, isLive]);
+  useEffect(() => {
+    const pack = () => (query.live ? list.tailState : {});
+    luggage.add(pack);
+    return () => luggage.delete(pack);
+  }, [list, query.live]);
   return [list, state];
 }
+
+const leavesOut = ({ offline, unsearched }) => offline.length > 0 || unsearched > 0;
 
 function Progress({ list, state, isLive, hasConditions }) {
   const { rows, last, isSearching, isCancelled, received, tail } = state;
@@ -53,6 +67,7 @@ function Progress({ list, state, isLive, hasConditions }) {
   }
   return html`<span class="muted list-status" role="status">
     ${isCancelled && "Cancelled: "}${hasConditions ? describeMatches(state) : `${number(rows.length)} of ${plural(last.total, "record")}`}
+    ${leavesOut(last) && "; others were not read"}
   </span>`;
 }
 
@@ -64,21 +79,24 @@ function describeMatches({ rows, last: { positions, read, total }, isCancelled, 
   return read < total ? `The first ${matches}, ${searched}; there may be more` : `The first ${matches}; there are more`;
 }
 
-/** Another node has sent the user to this tail, which cannot know what the page there had shown. */
-function useRestartedTail(list) {
-  const [first] = useState(list);
-  return arrival.has("from") && first === list && new URL(performance.getEntriesByType("navigation")[0].name).pathname === location.pathname;
-}
-
 const endsBeforeItBegins = (query) => ["ms", "offset"].some((unit) => Number(query[`to_${unit}`] ?? Infinity) < Number(query[`from_${unit}`]));
 
-function Remarks({ state: { last, problems, skipped, error, isSearching }, query, setQuery, hasRestarted }) {
+function Remarks({ list, state: { last, problems, skipped, error, isSearching, tail, transactions }, query, setQuery }) {
   const partition = last?.partitions.length > 1 ? last.key_partition : null;
   return html`<${Failure} error=${error} />
-    ${hasRestarted && query.live &&
-    html`<${Notice} tone="warning">
-      The live tail has restarted here, because node ${arrival.get("from")} no longer answers. The list begins again with the newest
-      records, and does not count those of the gap as new.
+    ${last?.offline.length > 0 &&
+    html`<${Notice} tone="warning" actions=${html`<button type="button" class="small" onClick=${() => list.restart()}>Search again</button>`}>
+      The list lacks the records of ${plural(last.offline.length, "partition")} that had no leader: ${last.offline.slice(0, NAMED_MAX).join(", ")}${last.offline.length > NAMED_MAX && " and others"}.
+    <//>`}
+    ${last?.unsearched > 0 &&
+    html`<${Notice} tone="warning" actions=${html`<button type="button" class="small" onClick=${() => setQuery({ exhaustive: 1 })}>Search them, too</button>`}>
+      The search stops at each partition's first record after the end time. It leaves out ${plural(last.unsearched, "record")} from there on,
+      of which some may be older, for example after an import.
+    <//>`}
+    ${query.live && tail === "held" &&
+    html`<${Notice} tone="warning" command="ottla transactions list">
+      The tail shows only committed records. New ones wait for the open transaction at offset ${transactions[0].offset} of
+      partition ${transactions[0].partition}${transactions.length > 1 && `, and for those in ${plural(transactions.length - 1, "other partition")}`}.
     <//>`}
     ${endsBeforeItBegins(query) && html`<${Notice} tone="warning">The range ends before it begins: swap its From and To.<//>`}
     ${partition !== null && isSearching &&
@@ -97,6 +115,8 @@ function Remarks({ state: { last, problems, skipped, error, isSearching }, query
 function NoRecords({ topic, state, hasConditions, isLive }) {
   if (state.isSearching) return html`<p class=${state.last ? "empty muted" : "loading"}>No match yet.</p>`;
   if (state.error || !state.last) return null;
+  const isWaiting = isLive && !["connecting", "connected"].includes(state.tail);
+  if (isWaiting || state.last.positions || leavesOut(state.last)) return html`<${Empty} title="No record in what was read so far" />`;
   if (hasConditions) return html`<${Empty} title="No record matches">${isLive && "New matches appear here."}<//>`;
   return html`<${Empty} title="This topic has no records" command=${commandLine("echo hello | ottla produce {}", topic)}>
     ${isLive && "New records appear here."}
@@ -133,14 +153,13 @@ function ListActions({ topic, list, state, query, setQuery }) {
   return html`<${Choice} label="Order" value=${orderOf(query)} options=${[["newest", "Newest"], ["oldest", "Oldest"]]}
       onChange=${(order) => setQuery({ order, live: "" })} />
     ${state.last?.may_download &&
-    html`<${DialogButton} label="Download">${(close) => html`<${DownloadDialog} topic=${topic} url=${`${API}${list.base}/download`} selection=${list.selection} onClose=${close} />`}<//>`}
+    html`<${DialogButton} label="Download">${(close) => html`<${DownloadDialog} topic=${topic} list=${list} onClose=${close} />`}<//>`}
     <button type="button" class="live-button" onClick=${toggleLive}>${query.live ? "Pause" : state.received ? "Resume" : "Live tail"}</button>`;
 }
 
 export default function Messages({ topic }) {
   const [query, setQuery] = useQuery();
   const [list, state] = useMessageList(topic, query);
-  const hasRestarted = useRestartedTail(list);
   const mayProduce = useRights({ topic })("Produce");
   const hasConditions = CONDITIONS.some((name) => query[name]);
   const isLive = Boolean(query.live);
@@ -161,7 +180,7 @@ export default function Messages({ topic }) {
           <${Progress} list=${list} state=${state} isLive=${isLive} hasConditions=${hasConditions} />
           <div class="row"><${ListActions} topic=${topic} list=${list} state=${state} query=${query} setQuery=${setQuery} /></div>
         </div>
-        <${Remarks} state=${state} query=${query} setQuery=${setQuery} hasRestarted=${hasRestarted} />
+        <${Remarks} list=${list} state=${state} query=${query} setQuery=${setQuery} />
         <${RecordTable} topic=${topic} list=${list} state=${state} query=${query}
           empty=${html`<${NoRecords} topic=${topic} state=${state} hasConditions=${hasConditions} isLive=${isLive} />`} />
         ${hasMore && html`<div class="list-foot">

@@ -1,7 +1,8 @@
 // The dialogs for producing a record and for downloading the records of a search.
-import { ApiError, request } from "../ui/api.js";
-import { Field } from "../ui/components.js";
+import { ApiError, request, saveFile, stream } from "../ui/api.js";
+import { Field, Notice } from "../ui/components.js";
 import { FormDialog, toast } from "../ui/dialog.js";
+import { number, plural } from "../ui/format.js";
 import { path, withQuery } from "../ui/location.js";
 import { html, useState } from "../ui/preact.js";
 import { scheduledRecords, useScheduledCount } from "./topic/scheduled.js";
@@ -60,14 +61,27 @@ export function ProduceDialog({ topic, original, onSent, onClose }) {
   <//>`;
 }
 
-/** The browser saves the file while the node makes it. */
-export function DownloadDialog({ topic, url, selection, onClose }) {
+/** Returns the first event of a search, which says what it covers now. Throws ApiError. */
+async function extentOf({ base, selection }) {
+  for await (const event of stream("GET", withQuery(base, { ...selection, limit: 1 }))) return event;
+}
+
+/** The browser saves the file while the node makes it, so the dialog says beforehand what it may lack. */
+export function DownloadDialog({ topic, list, onClose }) {
+  const { base, selection } = list;
+  const [extent, setExtent] = useState(list.state.value.last);
+  const [limit, setLimit] = useState("100000");
   const scheduled = useScheduledCount(topic);
   const [format, setFormat] = useState("jsonl");
   // An import must get the records of a key in their order.
   const order = format === "jsonl" ? "oldest" : selection.order;
-  function download(values) {
-    Object.assign(document.createElement("a"), { href: withQuery(url, { ...selection, ...values, order }), download: "" }).click();
+  const isCut = ({ total }) => limit > 0 && total > limit;
+  async function download(values) {
+    const present = await extentOf(list);
+    setExtent(present);
+    // The topic has grown, so there is a new warning to read.
+    if ((isCut(present) && !isCut(extent)) || (present.unsearched && !extent.unsearched)) return false;
+    await saveFile(withQuery(`${base}/download`, { ...selection, ...values, order }));
   }
   return html`<${FormDialog} title="Download records" submit="Download" onSubmit=${download} onClose=${onClose}>
     <p>The file contains the records that match the search, ${order} first, including those that the list does not show yet.</p>
@@ -79,7 +93,14 @@ export function DownloadDialog({ topic, url, selection, onClose }) {
         <option value="decoded">A view: decoded JSON lines</option>
         <option value="csv">A view: CSV</option>
       <//>
-      <${Field} name="limit" label="At most" type="number" required min="1" max="1000000" defaultValue="100000" />
+      <${Field} name="limit" label="At most" type="number" required min="1" max="1000000" value=${limit} onInput=${(event) => setLimit(event.target.value)} />
     </div>
+    ${isCut(extent) &&
+    html`<${Notice} tone="warning" role="status">
+      The search covers ${plural(extent.total, "record")}, and the file ends after ${number(limit)} that match. So it may lack
+      the ${order === "oldest" ? "newest" : "oldest"} ${number(extent.total - limit)}: raise the limit, or narrow the search.
+    <//>`}
+    ${extent.unsearched > 0 &&
+    html`<${Notice} tone="warning" role="status">Like the search, the file leaves out ${plural(extent.unsearched, "record")} behind the first ones after the end time.<//>`}
   <//>`;
 }

@@ -8,16 +8,26 @@ const RECONNECT_MS = 2000;
 /** A tail sends four events a second. */
 const SILENCE_MS = 5000;
 const GIVE_UP_MS = 30_000;
-const EMPTY = { rows: [], held: 0, received: 0, skipped: 0, isSearching: true, tail: "connecting" };
+const EMPTY = { rows: [], held: 0, received: 0, skipped: 0, isSearching: true, tail: "connecting", transactions: [] };
 const hasProblems = (problems) => problems.unreadable > 0 || Object.keys(problems.filter_failures).length > 0;
 
 /** A tail that catches up reads its partitions at different speeds, so its events overlap in time. */
 const newestFirst = (records) => records.sort((one, other) => other.timestamp_ms - one.timestamp_ms);
 
+/** Returns the progress of a search with a further page, which reads again what the one before has read beyond its last match. */
+const continued = (before, { positions, read, total, offline, unsearched }) => ({
+  ...before,
+  positions,
+  read: Math.max(before.read, before.total - (total - read)),
+  offline: [...new Set([...before.offline, ...offline])],
+  unsearched: Math.max(before.unsearched, unsearched),
+});
+
 /**
  * The records of one selection. Its `state` has: `last`, the latest event of the search; `received` and `skipped`,
  * counts of the tail; `held`, the new records that wait while the user has scrolled; `isTrimmed`, whether the tail has
- * pushed out rows; `tail`, one of connecting, connected, disconnected and ended.
+ * pushed out rows; `tail`, one of connecting, connected, stalled, held, disconnected and ended; `transactions`, those
+ * that hold the tail back.
  */
 export class MessageList {
   state = new Store(EMPTY);
@@ -26,8 +36,17 @@ export class MessageList {
   #heldRows = [];
   #isHolding = false;
 
-  constructor(base, selection) {
+  /** moved: the `tailState` of a list on another node, which this one continues. */
+  constructor(base, selection, moved) {
     Object.assign(this, { base, selection });
+    if (!moved) return;
+    this.#tailPositions = moved.positions;
+    this.#change({ received: Number(moved.received) || 0, skipped: Number(moved.skipped) || 0 });
+  }
+
+  get tailState() {
+    const { received, skipped } = this.state.value;
+    return { positions: this.#tailPositions, received, skipped };
   }
 
   #change(changes) {
@@ -38,15 +57,15 @@ export class MessageList {
   async search() {
     this.#search.abort();
     const { signal } = (this.#search = new AbortController());
-    const url = withQuery(this.base, { ...this.selection, positions: this.state.value.last?.positions });
     const before = this.state.value.last;
+    // A first search ends where the tail of another node had got to, so that no record appears twice.
+    const url = withQuery(this.base, { ...this.selection, positions: before?.positions ?? this.#tailPositions });
     this.#change({ isSearching: true, isCancelled: false, error: null });
     try {
       for await (const event of stream("GET", url, null, signal)) {
         if (signal.aborted) return;
         this.#tailPositions ??= event.ends;
-        // A further page reads again what the one before has read beyond its last match.
-        const last = before ? { ...before, positions: event.positions, read: Math.max(before.read, before.total - (event.total - event.read)) } : event;
+        const last = before ? continued(before, event) : event;
         const { rows, problems } = this.state.value;
         this.#change({ rows: [...rows, ...event.records], last, problems: hasProblems(event.problems) ? event.problems : problems });
       }
@@ -118,14 +137,15 @@ export class MessageList {
     }
   }
 
-  #addNew({ records, skipped, positions, problems, is_stalled }) {
+  #addNew({ records, skipped, positions, problems, is_stalled, held: transactions }) {
     const old = this.state.value;
-    const tail = is_stalled ? "stalled" : "connected";
+    const tail = is_stalled ? "stalled" : transactions.length ? "held" : "connected";
     this.#tailPositions = positions;
-    if (!records.length && !skipped && !hasProblems(problems) && !old.error && old.tail === tail) return;
+    const isSame = old.tail === tail && JSON.stringify(old.transactions) === JSON.stringify(transactions);
+    if (!records.length && !skipped && !hasProblems(problems) && !old.error && isSame) return;
     this.#heldRows = [...records.reverse(), ...this.#heldRows].slice(0, ROWS_MAX);
     const counts = { held: old.held + records.length, received: old.received + records.length, skipped: old.skipped + skipped };
-    this.#change({ ...counts, error: null, tail, problems: hasProblems(problems) ? problems : old.problems });
+    this.#change({ ...counts, error: null, tail, transactions, problems: hasProblems(problems) ? problems : old.problems });
     this.holdRows(this.#isHolding);
   }
 

@@ -33,7 +33,7 @@ export function SearchForm({ partitionCount = 0, onRepeat }) {
     const changes = Object.fromEntries(CONDITIONS.map((name) => [name, values[name] ?? ""]));
     if (CONDITIONS.every((name) => `${changes[name]}` === (query[name] ?? ""))) return onRepeat();
     const isRange = changes.to_ms || changes.to_offset || changes.from_ms || changes.from_offset;
-    setQuery({ ...changes, live: isRange ? "" : query.live }, { replace: false });
+    setQuery({ ...changes, exhaustive: "", live: isRange ? "" : query.live }, { replace: false });
   }
   function submit(event) {
     event.preventDefault();

@@ -35,11 +35,12 @@ const GROUP_COLUMNS = [
 ];
 
 function Overview() {
-  const empty = (coverage) => html`<${parts.NoFailures} title="No record is waiting for a retry." coverage=${coverage} command="ottla new my-app"
+  const empty = (coverage) => html`<${parts.NoFailures} title="No record is waiting for a retry." coverage=${coverage}
     needed="each group's topics GROUP.TOPIC.retry-log">
-    When a handler of an ottla.App fails, the record waits here with the later records of its key, and all other keys continue.
+    When a worker of Consume or Pull nacks a record, or a handler of an ottla.App fails, the record waits here
+    with the later records of its key, and all other keys continue.
   <//>`;
-  return html`<${Page} title="Retries" subtitle="Records that a handler failed to process and that will be retried. Choose a group to see its keys.">
+  return html`<${Page} title="Retries" subtitle="Records that a worker failed to process and that will be retried. Choose a group to see its keys.">
     <${Loaded} result=${useLive("/retries")}>
       ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla retries list GROUP" />
         <${Card} flush>
@@ -51,13 +52,13 @@ function Overview() {
 
 async function retryNow(group, selection) {
   const { changed } = await request("POST", path`/groups/${group}/retries/retry-now`, selection);
-  toast(`The app will retry ${plural(changed, "record")} now, if it is running.`);
+  toast(`The group will retry ${plural(changed, "record")} now, if a worker is running.`);
 }
 
 function GiveUp({ group, selection, subject, onClose }) {
   async function giveUp() {
     const { changed } = await request("POST", path`/groups/${group}/retries/give-up`, selection);
-    toast(`The app will move ${plural(changed, "record")} to the dead letters, if it is running and still reads the topic.`);
+    toast(`The group will move ${plural(changed, "record")} to the dead letters, if a worker is running and still reads the topic.`);
   }
   return html`<${FormDialog} title="Give up ${subject}" submit="Give up" danger onSubmit=${giveUp} onClose=${onClose}>
     <p>If you give up on a record, it becomes a dead letter without further attempts. You can then edit and redrive it.</p>
@@ -123,8 +124,8 @@ function OfGroup({ group }) {
       ${({ rows, matching, coverage }) => html`<${parts.Filters} list=${list} />
         <${parts.Coverage} coverage=${coverage} command=${commandLine("ottla retries list {}", group)} />
         ${rows.some((each) => each.state === "outage") &&
-        html`<${Notice} tone="critical" title="The handler is failing for many keys.">
-          The app treats this as an outage: it tries one record at a time, and these attempts do not count
+        html`<${Notice} tone="critical" title="The workers are failing for many keys.">
+          The group treats this as an outage: it tries one record at a time, and these attempts do not count
           towards the retry limit.
         <//>`}
         ${rows.length < matching && html`<p class="muted">These are the ${number(rows.length)} of ${number(matching)} keys that have waited longest.</p>`}

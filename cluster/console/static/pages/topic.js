@@ -14,6 +14,7 @@ import { DeleteTopic, Truncate } from "./topic/actions.js";
 import { TopicHealth, topicTone } from "./topic/health.js";
 import { Partitions } from "./topic/partitions.js";
 import { ReassignmentProgress } from "./topic/reassignment.js";
+import { describeRetention } from "./topic/retention.js";
 
 await loadStyles(import.meta.url);
 
@@ -81,6 +82,7 @@ export default function Topic({ topic }) {
           Some sizes, offsets, rates and groups are unknown.${detail.summary.is_outdated && " No controller is known, so the leaders and replicas below may be out of date."}
         <//>
         <${Figures} ...${detail} />
+        <p class="muted retention">${describeRetention(detail.retention)}</p>
         <${ReassignmentProgress} topic=${topic} partitions=${detail.partitions} may=${may} />
         <div class="columns"><${History} topic=${topic} /><${Readers} topic=${topic} groups=${detail.groups} unknown=${detail.summary.groups === null} /></div>
         <${Partitions} topic=${topic} detail=${detail} may=${may} />`}

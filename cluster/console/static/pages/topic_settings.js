@@ -39,9 +39,15 @@ function inWords(name, value, replicas) {
   return Number(value) < 1000 ? "" : format(Number(value));
 }
 
-function Value({ name, value, replicas }) {
+/** Returns whether a limit applies under a cleanup.policy. */
+function applies(name, policy) {
+  if (name === "retention.finished.ms") return policy === "delete";
+  return !/^(local\.)?retention\./.test(name) || policy.includes("delete");
+}
+
+function Value({ name, value, replicas, policy }) {
   if (!value) return html`<span class="muted">empty</span>`;
-  const words = inWords(name, value, replicas);
+  const words = applies(name, policy) ? inWords(name, value, replicas) : `does not apply, because cleanup.policy is ${policy || "empty"}`;
   return html`<code>${value}</code>${words && html`<p class="hint">${words}</p>`}`;
 }
 
@@ -122,6 +128,7 @@ export default function TopicSettings({ topic }) {
     toast(`${dialog.setting.name} was ${changes.set ? "changed" : "reset"}.`);
     result.reload();
   }
+  const policy = result.data?.settings.find((each) => each.name === "cleanup.policy").value;
   const isOwn = (each) => each.source === "topic";
   const matches = (each) => (!own || isOwn(each)) && `${each.name} ${each.description}`.toLowerCase().includes(q.trim().toLowerCase());
   return html`<${TopicPage} topic=${topic}>
@@ -132,7 +139,7 @@ export default function TopicSettings({ topic }) {
         </div>
         <${Card} flush>
           <${Table} label="Settings" columns=${columnsOf(may("AlterConfigs") && setDialog)} rowKey=${(row) => row.name}
-            rows=${settings.filter(matches).map((each) => ({ ...each, replicas })).sort((a, b) => isOwn(b) - isOwn(a))}
+            rows=${settings.filter(matches).map((each) => ({ ...each, replicas, policy })).sort((a, b) => isOwn(b) - isOwn(a))}
             empty=${html`<${Empty} title="No setting matches." />`} />
         <//>`}
     <//>

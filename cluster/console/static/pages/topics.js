@@ -6,10 +6,11 @@ import { byteRate, bytes, compact, number, plural, rate } from "../ui/format.js"
 import { useLive } from "../ui/live.js";
 import { navigate, path, useQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
-import { html, useMemo } from "../ui/preact.js";
+import { html, useMemo, useState } from "../ui/preact.js";
 import { useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { TopicHealth, topicTone } from "./topic/health.js";
+import { describeRetention } from "./topic/retention.js";
 
 const SEVERITIES = { critical: 3, warning: 2, accent: 1 };
 
@@ -42,11 +43,17 @@ const COLUMNS = [
   figure("lag", "Lag", compact, "80px", { hint: "The largest lag of a group, in records" }),
 ];
 
-function CreateTopic({ onClose }) {
-  async function create({ topic, partitions, replication_factor, policy, retention_h }) {
-    const settings = {};
-    if (policy) settings["cleanup.policy"] = policy;
-    if (retention_h) settings["retention.ms"] = String(Math.round(retention_h * 3_600_000));
+/** defaults: the retention of a topic without settings. */
+function CreateTopic({ defaults, onClose }) {
+  const [policy, setPolicy] = useState("");
+  const [hours, setHours] = useState("");
+  const ageMs = Math.round(hours * 3_600_000);
+  const [settings, retention] = {
+    "": [{}, defaults],
+    delete: [{ "cleanup.policy": policy, "retention.ms": String(ageMs) }, hours && { ...defaults, age_ms: ageMs, compacts: false }],
+    compact: [{ "cleanup.policy": policy }, { age_ms: null, partition_bytes: null, finished_ms: null, compacts: true }],
+  }[policy];
+  async function create({ topic, partitions, replication_factor }) {
     const numbers = { partitions: partitions || null, replication_factor: replication_factor || null };
     await request("POST", "/topics", { topic, settings, ...numbers });
     toast(`Topic ${topic} was created.`);
@@ -57,13 +64,15 @@ function CreateTopic({ onClose }) {
     <div class="fields">
       <${Field} label="Partitions" name="partitions" type="number" min="1" placeholder="Cluster default" />
       <${Field} label="Replicas" name="replication_factor" type="number" min="1" placeholder="Cluster default" />
-      <${Field} label="Old records" name="policy" as="select">
+      <${Field} label="Old records" as="select" onChange=${(event) => setPolicy(event.target.value)}>
         <option value="">Cluster default</option>
         <option value="delete">Delete by age</option>
         <option value="compact">Keep the latest per key</option>
       <//>
-      <${Field} label="Retention in hours" name="retention_h" type="number" min="0" step="any" placeholder="Cluster default" />
+      ${policy === "delete" &&
+      html`<${Field} label="Retention in hours" type="number" min="0" step="any" required value=${hours} onInput=${(event) => setHours(event.target.value)} />`}
     </div>
+    <p class="retention" role="status">${retention ? describeRetention(retention) : "Say after how many hours records are deleted."}</p>
   <//>`;
 }
 
@@ -75,10 +84,11 @@ function TopicTable({ topics }) {
     const isWanted = (each) => topicTone(each) || (!unhealthy && (internal || !each.internal));
     return topics.filter((each) => isWanted(each) && each.name.toLowerCase().includes(text));
   }, [topics, q, internal, unhealthy]);
+  const maySeeAll = useRights({ topic: "*" })("Metadata") !== false;
   const toggle = (name) => (event) => setQuery({ [name]: event.target.checked && "1" });
   const empty = q || unhealthy
     ? html`<${Empty} title="No topic matches." />`
-    : html`<${Empty} title="There are no topics yet." command="ottla topics create orders --partitions 6" />`;
+    : html`<${Empty} title=${maySeeAll ? "There are no topics yet." : "There is no topic that you may describe."} command="ottla topics create orders --partitions 6" />`;
   return html`<div class="row toolbar">
       <${Search} label="Filter topics" />
       <${Check} label="Only with problems" checked=${!!unhealthy} onChange=${toggle("unhealthy")} />
@@ -93,8 +103,8 @@ function TopicTable({ topics }) {
 export default function Topics() {
   const list = useLive("/topics");
   const may = useRights();
-  const create = may("CreateTopics") &&
-    html`<${DialogButton} class="primary" label="Create topic">${(close) => html`<${CreateTopic} onClose=${close} />`}<//>`;
+  const create = list.data && may("CreateTopics") &&
+    html`<${DialogButton} class="primary" label="Create topic">${(close) => html`<${CreateTopic} defaults=${list.data.default_retention} onClose=${close} />`}<//>`;
   return html`<${Page} title="Topics" actions=${create}>
     <${Loaded} result=${list}>
       ${({ topics, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes}>Some figures are unknown.<//>

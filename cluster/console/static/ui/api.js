@@ -30,6 +30,12 @@ export async function request(method, path, body, signal) {
   return (await send(method, path, body, signal)).json();
 }
 
+/** Lets the browser save a response as a file. A browser hides a refusal, so this asks first. Throws ApiError. */
+export async function saveFile(path) {
+  await (await send("GET", path)).body.cancel();
+  Object.assign(document.createElement("a"), { href: API + path, download: "" }).click();
+}
+
 /** Yields the server-sent events of a response as `{name, data}`. Throws ApiError. */
 export async function* serverEvents(method, path, body, signal) {
   const response = await send(method, path, body, signal);

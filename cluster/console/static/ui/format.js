@@ -106,9 +106,12 @@ export function parseDateTime(text) {
   return new Date(zone.value === "utc" ? `${text}Z` : text).getTime();
 }
 
+/** Any other first word may be a name, such as that of a topic, whose case matters. */
+const OPENING = /^(an?|the|there|this|these|it|its|no|not|nothing|only|you|to|too|invalid|node|topic|group|partition|offset|dead|downloads)(?= )/;
+
 /** Returns a message of the node as a sentence. */
 export function sentence(text) {
-  return text.replace(/^[a-z]+(?= )/, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.!?]$/, "$&.");
+  return text.replace(OPENING, (word) => word[0].toUpperCase() + word.slice(1)).replace(/[^.!?]$/, "$&.");
 }
 
 /** Returns a command to paste into any shell, with `name` in place of {}. The rules are those of common/commands.py. */

@@ -57,6 +57,9 @@ function findOtherNode() {
   return preferring(find(false), () => find(true));
 }
 
+/** Functions that return what a page needs to continue on another node. It finds their values in `arrival` there. */
+export const luggage = new Set();
+
 let movedAt = -Infinity;
 
 function moveTo(origin, url = currentUrl.value.pathname + location.search) {
@@ -65,6 +68,7 @@ function moveTo(origin, url = currentUrl.value.pathname + location.search) {
   movedAt = performance.now();
   const { node_id, handover } = session.value;
   const passed = { from: node_id, handover, theme: localStorage.getItem("theme"), zone: localStorage.getItem("zone") };
+  for (const pack of luggage) Object.assign(passed, pack());
   location.replace(origin + url + withQuery("", passed).replace("?", "#"));
 }
 

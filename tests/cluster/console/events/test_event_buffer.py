@@ -18,6 +18,7 @@ from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.records import PartitionChange, PartitionRecord, Topic
 from ottla.kraft.metadata_cache import AppliedEntry, MetadataCache
+from tests.cluster.security.authentication.logins_lab import WallLoopClock
 from tests.cluster.security.authorization.secured import allow
 from tests.support.authorizers import image_of, loaded
 
@@ -86,7 +87,8 @@ async def test_events_and_failovers_name_only_topics_that_the_caller_may_describ
     acls = [allow(Operation.DESCRIBE, CLUSTER), allow(Operation.DESCRIBE, TOPIC, "orders")]
     exchange = cast("Any", SimpleNamespace(buffer=buffer, refresh_buffer=refresh_buffer))
     metadata = MetadataCache(image_of(acls))
-    routes, caller = EventRoutes(exchange, metadata, loaded(metadata)), Caller(ANONYMOUS, "::1", "", "")
+    routes = EventRoutes(exchange, metadata, loaded(metadata), WallLoopClock(), 1500)
+    caller = Caller(ANONYMOUS, "::1", "", "")
     for shown in (
         await routes.list_events(caller, EventsRequest()),
         await routes.list_failovers(caller, FailoversRequest()),

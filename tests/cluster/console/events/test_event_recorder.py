@@ -13,6 +13,7 @@ def test_contact_with_a_new_process_is_not_the_end_of_the_old_one(cause, silence
     sources = Mock()
     sources.clock.wall_ms.return_value = sources.clock.now_ms.return_value = 900
     sources.driver.node.contact_ms.return_value = 500
+    sources.lease.renewed_ms = None
     sources.links.dead = set()
     recorder = EventRecorder(sources)
     recorder._note_leadership(Mock(now_ms=100))

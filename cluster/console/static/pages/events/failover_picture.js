@@ -1,5 +1,5 @@
 // Draws one failover: the steps of the cluster, and below them each partition, on one time axis.
-import { clock, duration, number, plural } from "../../ui/format.js";
+import { clock, duration, number, plural, UNKNOWN } from "../../ui/format.js";
 import { path } from "../../ui/location.js";
 import { html, loadStyles, useState } from "../../ui/preact.js";
 
@@ -123,10 +123,10 @@ export function FailoverPicture({ failover, rows }) {
     </div>
     <ol aria-label="Steps">
       ${steps.map(
-        (step) => html`<li class="lane" key=${step.name}>
+        (step, index) => html`<li class="lane" key=${step.name}>
           <span class="lane-name"><b>${step.name}</b> <span class="muted optional">${step.note}</span></span>
           <${Track} axis=${axis} bars=${[step]} />
-          <span class="lane-time">${duration(step.end - step.start)}</span>
+          <span class="lane-time">${!index && failover.trigger === "unknown" ? UNKNOWN : duration(step.end - step.start)}</span>
         </li>`,
       )}
     </ol>

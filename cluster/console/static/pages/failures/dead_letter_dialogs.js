@@ -9,13 +9,14 @@ import { RecordDetails } from "../../ui/record.js";
 import { useRights } from "../../ui/session.js";
 import { changedUrl, mayDecide, Position } from "./parts.js";
 
+const LINE_END = /\r\n?|\n/g;
 const VERDICTS = {
   redrive: {
     verb: "Redrive",
     past: "redriven",
-    effect: "The group's handler gets each record once more. Records with the same key stay in order, and newer records with that key wait for them.",
+    effect: "The group's workers get each record once more. Records with the same key stay in order, and newer records with that key wait for them.",
   },
-  discard: { verb: "Discard", past: "discarded", effect: "The handler never gets these records. Newer records that wait for them are then processed." },
+  discard: { verb: "Discard", past: "discarded", effect: "No worker gets these records. Newer records that wait for them are then processed." },
 };
 
 async function decide(group, verdict, selection, onProgress, signal) {
@@ -42,18 +43,29 @@ export function Decision({ group, verdict, selection, subject, onDone, onClose }
   <//>`;
 }
 
+/** A text area turns all line ends into \n. Gives each line its end back, and a new line that of its neighbour. */
+function withLineEnds(original, edited) {
+  const [before, after] = [original, edited].map((text) => text.split(LINE_END));
+  const ends = original.match(LINE_END) ?? [];
+  const changed = after.findIndex((line, index) => line !== before[index]);
+  const same = changed < 0 ? after.length : changed;
+  // The lines from the first changed one on are counted from the end.
+  const endOf = (index) => ends[index < same ? index : Math.max(index + before.length - after.length, same)] ?? ends.at(-1) ?? "\n";
+  return after.map((line, index) => (index ? endOf(index - 1) : "") + line).join("");
+}
+
 function Edit({ address, detail: { row, record }, onSaved, onClose }) {
   const [text, setText] = useState(record.value.text);
   const hint = useMemo(() => {
     try {
       if (["json", "protobuf"].includes(record.value.format)) JSON.parse(text);
-      return "The handler gets this value when the dead letter is redriven. The key and the headers are unchanged.";
+      return "A worker gets this value when the dead letter is redriven. The key and the headers are unchanged.";
     } catch (error) {
       return `The old value was JSON, and this one is not: ${error.message}`;
     }
   }, [text]);
   async function save() {
-    await request("POST", `${address}/value`, { value: text });
+    await request("POST", `${address}/value`, { value: withLineEnds(record.value.text, text) });
     toast(`Dead letter ${row.number} was edited.`);
     onSaved();
   }

@@ -9,8 +9,8 @@ import { useRights } from "../../ui/session.js";
 const TYPING_MS = 250;
 const FIRST_PAGE = { start: "" };
 
-/** Returns the name of an exception without its module. */
-export const shortName = (exception) => exception.split(".").at(-1);
+/** Returns how many of `total` records the counts leave out: the node sends only the most frequent exceptions. */
+const othersOf = (counts, total) => counts.reduce((rest, { count }) => rest - count, total);
 
 /** Returns the address of this page with other parameters. */
 export function changedUrl(changes) {
@@ -38,7 +38,7 @@ export function useLatest(result) {
 
 /** Returns the words for a filter, such as " with the key anna". */
 export function describeFilter({ topic, key, exception, exception_name }) {
-  const causes = [exception_name && ` that failed with ${shortName(exception_name)}`, exception && ` whose exception contains "${exception}"`];
+  const causes = [exception_name && ` that failed with ${exception_name}`, exception && ` whose exception contains "${exception}"`];
   return [topic && ` from ${topic}`, key && ` with the key ${key}`, ...causes].filter(Boolean).join("");
 }
 
@@ -56,6 +56,7 @@ export function GroupFailuresPage({ group, kind, other, actions, children }) {
 /** list: a response with the counts of topics and exceptions. */
 export function Filters({ list, children }) {
   const [{ topic = "", exception_name }, setQuery] = useQuery();
+  const others = othersOf(list.exceptions, list.matching);
   const topics = new Set([...list.topics.map((each) => each.name), topic].filter(Boolean));
   return html`<div class="row">
       <${Search} label="Key (exact)" name="key" resets=${FIRST_PAGE} />
@@ -67,12 +68,13 @@ export function Filters({ list, children }) {
       ${children}
     </div>
     ${exception_name &&
-    html`<div class="row"><a class="button small" href=${changedUrl({ ...FIRST_PAGE, exception_name: "" })}>Only ${shortName(exception_name)} ✕</a></div>`}
+    html`<div class="row"><a class="button small" href=${changedUrl({ ...FIRST_PAGE, exception_name: "" })}>Only ${exception_name} ✕</a></div>`}
     ${!exception_name && list.exceptions.length > 1 &&
     html`<div class="row">
-      ${list.exceptions.map(({ name, count }) => html`<a class="button small" href=${changedUrl({ ...FIRST_PAGE, exception_name: name })} title=${name}>
-        ${shortName(name)} <span class="muted">${number(count)}</span>
+      ${list.exceptions.map(({ name, count }) => html`<a class="button small" href=${changedUrl({ ...FIRST_PAGE, exception_name: name })}>
+        ${name} <span class="muted">${number(count)}</span>
       </a>`)}
+      ${others > 0 && html`<span class="muted">and ${plural(others, "other")}</span>`}
     </div>`}`;
 }
 
@@ -80,12 +82,14 @@ export function Filters({ list, children }) {
 export const mayDecide = (may, logs) => may("Fetch", logs) && may("Produce", logs);
 
 /** An empty list, which says so if the user may not read all that it would have. needed: the topics, in words. */
-export function NoFailures({ title, coverage, topic = "*", needed, command, children }) {
-  if (useRights({ topic })("Fetch") === false) {
+export function NoFailures({ title, coverage, topic = "*", needed, children }) {
+  const mayLackRights = useRights({ topic })("Fetch") === false;
+  if (mayLackRights && !coverage.logs) {
     const title = topic === "*" ? "There are none that you may read." : "You lack the right to see them.";
     return html`<${Empty} title=${title}>This needs READ on ${needed}.<//>`;
   }
-  return html`<${Empty} title=${title} unknown=${isPartial(coverage)} command=${command}>${children}<//>`;
+  const remark = mayLackRights ? `This covers only the ${plural(coverage.logs, "log")} that you may read.` : children;
+  return html`<${Empty} title=${title} unknown=${isPartial(coverage)}>${remark}<//>`;
 }
 
 /** Returns whether a response may lack records. */
@@ -106,7 +110,7 @@ export function Coverage({ coverage: { unread, skipped, problems }, command }) {
 }
 
 export function Cause({ exception, message }) {
-  return html`<span title=${`${exception} ${message}`}><b>${shortName(exception)}</b> <span class="muted">${message}</span></span>`;
+  return html`<span title=${`${exception} ${message}`}><b>${exception}</b> <span class="muted">${message}</span></span>`;
 }
 
 export function Position({ topic, partition, offset }) {
@@ -125,5 +129,9 @@ export const EXCEPTIONS_COLUMN = {
   label: "Exceptions",
   optional: true,
   sortable: false,
-  format: (counts) => counts.map(({ name, count }) => `${shortName(name)} (${number(count)})`).join(", "),
+  cell({ exceptions, keys, waiting }) {
+    const others = exceptions.length ? othersOf(exceptions, keys ?? waiting) : 0;
+    const counts = others ? [...exceptions, { name: "others", count: others }] : exceptions;
+    return counts.map(({ name, count }) => `${name} (${number(count)})`).join(", ");
+  },
 };

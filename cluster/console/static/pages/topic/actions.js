@@ -7,6 +7,8 @@ import { navigate, path } from "../../ui/location.js";
 import { html, useState } from "../../ui/preact.js";
 import { scheduledRecords, useScheduledCount } from "./scheduled.js";
 
+const BY_TIME = "Deleting stops at each partition's first record from that time on, so older ones that were written after it stay.";
+
 /** records: how many the topic has; null if that is unknown. */
 export function AddPartitions({ topic, count, records, isCompacted, onClose }) {
   const movesKeys = records === null || records > 0;
@@ -30,7 +32,8 @@ export function Truncate({ topic, count, onClose }) {
   async function truncate({ partition, time, offset }) {
     const limit = time ? { before_ms: parseDateTime(time) } : offset ? { before_offset: offset } : { everything: true };
     const { changed, deleted_records } = await request("POST", path`/topics/${topic}/truncate`, { partition: partition || null, ...limit });
-    toast(changed ? `Deleted ${plural(deleted_records, "record")} in ${plural(changed, "partition")}.` : "There was nothing to delete.");
+    const outcome = changed ? `Deleted ${plural(deleted_records, "record")} in ${plural(changed, "partition")}.` : "Nothing was deleted.";
+    toast(time ? `${outcome} ${BY_TIME}` : outcome);
   }
   return html`<${FormDialog} title="Truncate ${topic}" submit="Delete the records" danger confirmName=${topic} onSubmit=${truncate} onClose=${onClose}>
     <p>This deletes records permanently, even those that a group has not read. The topic and its settings are kept.</p>
@@ -43,7 +46,8 @@ export function Truncate({ topic, count, onClose }) {
       <${Field} label="Partition" name="partition" type="number" min="0" max=${count - 1} required=${range === "offset"}
         placeholder=${range === "offset" ? "" : "All"} />
     </div>
-    ${range === "time" && html`<${Field} label="Time (${zone.value === "utc" ? "UTC" : "local"})" name="time" type="datetime-local" step="1" required />`}
+    ${range === "time" && html`<${Field} label="Time (${zone.value === "utc" ? "UTC" : "local"})" name="time" type="datetime-local" step="1" required
+      hint=${BY_TIME} />`}
     ${range === "offset" && html`<${Field} label="First offset to keep" name="offset" type="number" min="0" required />`}
   <//>`;
 }
