@@ -1,9 +1,10 @@
-"""Runs the order service of docs/grpc/state.md in two languages at once, while nodes and workers die."""
+"""Runs the order service of docs/grpc/state.md while nodes and workers die. Both languages place each order."""
 
 import shlex
 import subprocess
 from collections import Counter
 from contextlib import ExitStack
+from pathlib import Path
 from subprocess import PIPE
 
 import pytest
@@ -16,6 +17,7 @@ from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go")]
 
+LANGUAGES = ("python", "go")
 ORDERS_PER_FAULT = 20
 
 
@@ -32,25 +34,30 @@ def records_of(bootstrap: str, topic: str) -> list[tuple[str, str]]:
         return [((each.key or b"").decode(), (each.value or b"").decode()) for each in consumer.until_end()]
 
 
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Programs]:
+    return {language: order_service(language, tmp_path_factory) for language in LANGUAGES}
+
+
+# The workers have one language at a time, because one that gets no job would pass, whatever it does.
+@pytest.mark.parametrize("language", LANGUAGES)
 def test_each_order_has_exactly_its_jobs_and_its_timer(
-    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+    programs: dict[str, Programs], language: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    programs = [order_service(language, tmp_path_factory) for language in ("python", "go")]
     monkeypatch.setenv("PAY_WITHIN_MS", "300")
-    folder, orders = tmp_path_factory.mktemp("orders"), list[str]()
-    with three_nodes(folder / "cluster") as cluster, ExitStack() as stack:
+    orders: list[str] = []
+    with three_nodes(tmp_path / "cluster") as cluster, ExitStack() as stack:
         for line in example("grpc/orders").splitlines():
             ottla(cluster, *line.split()[1:])
         addresses, placers = ",".join(node.grpc for node in cluster.nodes), []
-        for program in programs:
+        for program in programs.values():
             command = [*program.consume, addresses]
             placers.append(subprocess.Popen(command, cwd=program.folder, stdin=PIPE, stdout=PIPE, encoding="utf-8"))
             stack.enter_context(placers[-1])
             stack.callback(placers[-1].kill)
 
         def start_workers(workers: ExitStack, topic: str) -> None:
-            for program in programs:
-                workers.enter_context(working(program, [addresses, topic], folder / topic, 1))
+            workers.enter_context(working(programs[language], [addresses, topic], tmp_path / topic))
 
         def place(count: int, kill: int | None = None) -> None:
             """Let both programs place the same orders. The kill comes when they are in the midst of that."""
@@ -65,9 +72,9 @@ def test_each_order_has_exactly_its_jobs_and_its_timer(
 
         def until_handled(topic: str, event: str) -> None:
             def handled() -> set[str]:
-                return {order for order, what, _ in received(folder / topic) if what == event}
+                return {order for order, what, _ in received(tmp_path / topic) if what == event}
 
-            wait_until(lambda: handled() == set(orders), folder / topic)
+            wait_until(lambda: handled() == set(orders), tmp_path / topic)
 
         # Without the other worker, the first order is certainly paid, and the second is cancelled before its payment.
         with ExitStack() as workers:
