@@ -293,15 +293,19 @@ def record_at(offset: int, batch: Buffer) -> Record | None:
     header = parse_header(batch)
     if not header.base_offset <= offset <= header.last_offset:
         return None
-    data, position, are_counted = unpacked(header, batch), 0, _are_counted(header, check_offsets=False)
+    data = unpacked(header, batch) if header.compression else memoryview(batch)[HEADER_BYTES : header.size]
+    position, wanted, short = 0, offset - header.base_offset, _short_varints()
+    are_counted = _are_counted(header, check_offsets=False)
     try:
-        for place in range(_checked_count(header, data)):
-            length, begin = read_varint(data, position)
+        for place in range(header.records_count):
+            if (length := short[data[position + 1]][data[position]]) is None:
+                length, begin = read_varint(data, position)
+            else:
+                begin = position + (1 if length < 64 else 2)
             # The offset follows the attributes and the timestamp.
-            delta = place if are_counted else read_varint(data, read_varint(data, begin + 1)[1])[0]
-            if header.base_offset + delta == offset:
+            if wanted == (place if are_counted else read_varint(data, read_varint(data, begin + 1)[1])[0]):
                 alone = header._replace(base_offset=offset, last_offset_delta=0, records_count=1)
-                return next(_decode_records(alone, data[position : begin + length]))
+                return next(_decode_records(alone, bytes(data[position : begin + length])))
             position = begin + length
     except IndexError:
         raise _truncated(header) from None
@@ -389,7 +393,7 @@ def _truncated(header: BatchHeader) -> CorruptBatchError:
     return CorruptBatchError(f"batch at offset {header.base_offset}: its records end early")
 
 
-def read_varint(data: bytes | bytearray, position: int) -> tuple[int, int]:
+def read_varint(data: Buffer, position: int) -> tuple[int, int]:
     """Return (number, position after it). Raises IndexError at the end of the data, InvalidRecordError."""
     byte = data[position]
     if byte < 0x80:

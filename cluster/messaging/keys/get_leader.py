@@ -23,7 +23,7 @@ from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.messaging.conditional.grown_topics import describe_growth
 from ottla.cluster.messaging.keys.node_indexes import NodeIndexes
 from ottla.cluster.messaging.keys.partition_index import KeyFound, PartitionIndex
-from ottla.cluster.messaging.log_access.decoding import decode_in_time
+from ottla.cluster.messaging.log_access.decoding import STEP_RECORDS_MAX, decode_in_time
 from ottla.cluster.messaging.log_access.log_continuity import epoch_before
 from ottla.cluster.messaging.reading.cursor import Position, describe_key
 from ottla.cluster.peers.network import TrafficClass
@@ -34,6 +34,7 @@ from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.commands import command_line
 from ottla.errors import ErrorCode, OttlaError
+from ottla.records.batch import compression_and_count
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Record, record_at
 from ottla.storage.disk_reads import read_without_blocking
@@ -147,7 +148,13 @@ class GetLeader:
                 )
             except OffsetOutOfRangeError:
                 return None
-            return await decode_in_time(partial(record_at, offset), read.batches) if read.batches else None
+            if not read.batches:
+                return None
+            compression, records = compression_and_count(read.batches)
+            if compression or records > STEP_RECORDS_MAX:
+                return await decode_in_time(partial(record_at, offset), read.batches)
+            # However large the other records are, it only steps over them.
+            return record_at(offset, read.batches)
 
 
 def _state_of(query: GetKey, partition: Partition, found: KeyFound, record: Record | None) -> KeyState:
