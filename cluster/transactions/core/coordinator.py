@@ -29,8 +29,10 @@ FENCING_EPOCH = 2**15 - 1
 PUBLISH_PREFIX = "__publish/"
 """The id of an atomic publish is this, a hash of its principal, a slash, and a hash of its request id."""
 OWNER_BYTES_MAX = 6 << 20
-"""The memory for the ids of one principal, and separately for its atomic publishes: about 10,000 of either."""
+"""The memory for the ids of one principal: about 10,000."""
 TOTAL_BYTES_MAX = 4 * OWNER_BYTES_MAX
+PUBLISHER_BYTES_MAX = 16 << 20
+"""Separately, for its atomic publishes of the last five minutes: about 85 a second. It leaves others a full share."""
 RESERVE = 0.5
 """Only known ids may exceed the limits, by this fraction, so that new ids never stop a running producer."""
 EVICTABLE_MS = 3_600_000
@@ -233,7 +235,8 @@ class TransactionCoordinator:
         owner, before = _owner(transactional_id, metadata), self.latest(transactional_id)
         growth = _size(transactional_id, metadata) - _size(transactional_id, before)
         factor = 1 if before is None else 1 + RESERVE
-        owner_max, total_max = int(factor * OWNER_BYTES_MAX), int(factor * TOTAL_BYTES_MAX)
+        owner_max = int(factor * (PUBLISHER_BYTES_MAX if _is_publish(transactional_id) else OWNER_BYTES_MAX))
+        total_max = int(factor * TOTAL_BYTES_MAX)
         excess = growth + max(self._owner_bytes[owner] - owner_max, self._total_bytes - total_max)
         if min(growth, excess) <= 0 or metadata.state.is_prepared:
             return []

@@ -94,7 +94,8 @@ class OrderClient(ReadClient):
         request.publish.records.add(key_text=key, value_text=None if value is None else str(value))
         for effect, delay_ms in zip(effects_of(number), (0, rng.choice(DELAYS_MS)), strict=False):
             request.others.add(topic=shop.jobs_topic, delay_ms=delay_ms).records.add(key_text=key, value_text=effect)
-        status = shop.answers[number] = "info"
+        status: OpStatus = "info"
+        shop.answers[number] = status
         for _ in range(rng.choice(ATTEMPTS)):
             if (status := await self._send(request)) != "info":
                 break

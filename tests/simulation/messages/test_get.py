@@ -211,6 +211,17 @@ async def test_only_a_partition_in_use_has_an_index_and_the_newest_gives_way():
         assert await value_of(cluster, "7", topic="large") == "1"
 
 
+@pytest.mark.level("nightly")
+async def test_an_index_ends_after_an_hour_without_calls():
+    async with running() as cluster:
+        await put(cluster, KEY, "value")
+        assert await value_of(cluster, KEY) == "value"
+        await asyncio.sleep(3590)
+        assert used_bytes(cluster)
+        await until(lambda: not used_bytes(cluster), 20, "the end of the index")
+        assert await value_of(cluster, KEY) == "value"
+
+
 async def test_a_wrong_request_is_told_what_is_wrong():
     async with running() as cluster:
         for fields, expected in (

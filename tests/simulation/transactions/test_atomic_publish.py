@@ -118,7 +118,7 @@ async def test_a_retry_gets_the_first_offsets_after_a_failover_and_with_more_par
 
 
 async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coordinator, "OWNER_BYTES_MAX", 2100)
+    monkeypatch.setattr(coordinator, "PUBLISHER_BYTES_MAX", 2100)
     monkeypatch.setattr(coordinator, "KEPT_MS", 25_000)
     async with transaction_cluster() as cluster:
         for name in "ab":

@@ -1,5 +1,6 @@
 """The pure transaction coordinator, with late and repeated requests, refused appends and failovers."""
 
+import itertools
 import random
 from typing import Any
 
@@ -182,6 +183,23 @@ def test_partitions_are_bounded_and_the_largest_state_fits_into_a_batch(monkeypa
     begin(shard, "b", TRANSACTION_PARTITIONS_MAX)
     assert 500_000 < len(shard.log[-1].encoded()[1] or b"") < 0.9 * LogConfig().max_message_bytes
     assert begin(shard, "c", TRANSACTION_PARTITIONS_MAX) == ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+
+@pytest.mark.level("ci")
+def test_a_principal_has_room_for_five_minutes_of_85_atomic_publishes_a_second_and_leaves_room_for_others() -> None:
+    machine, now = TransactionCoordinator(TransactionCounters()), Timestamps(0, 0)
+    outcome = TransactionMetadata(ProducerIdAndEpoch(1, 0), TIMEOUT_MS, receipt=bytes(35))
+
+    def fill(prefix: str, metadata: TransactionMetadata) -> int:
+        for count in itertools.count():
+            try:
+                machine.write(f"{prefix}/{count:024}", metadata, now)
+            except OttlaError:
+                return count
+        raise AssertionError
+
+    assert fill(coordinator.PUBLISH_PREFIX + "a" * 24, outcome) in range(85 * 300, 100 * 300)
+    assert fill("producer", outcome._replace(receipt=b"")) > 10_000
 
 
 def test_new_ids_are_refused_at_the_limit_while_known_ones_still_commit(monkeypatch: pytest.MonkeyPatch) -> None:
