@@ -20,7 +20,7 @@ from ottla.chaos.targets.lossy_file_system import can_mount
 from tests.support.tracked import ROOT
 
 TEST_TOOLS = Path(os.environ.get("OTTLA_TEST_TOOLS") or ROOT / "build/test-tools").resolve()
-"""The optional folder with other projects' test suites, and with tools that no package has."""
+"""The optional folder with checks and tools that no package has."""
 WINDOWS_PYTHON = ROOT / ".venv/windows/python/python.exe"
 """CPython for Windows, which runs under Wine."""
 OLD_PYTHON = ROOT / ".venv/old-python/bin/python"
@@ -89,11 +89,18 @@ def _has_loopback_addresses() -> bool:
     return True
 
 
+def _has_c_libraries() -> bool:
+    """Return whether librdkafka can be built with everything that its tests use."""
+    libraries = "RapidJSON", "libssl", "libzstd", "zlib"
+    return _installed("g++", "make") and succeeds("pkg-config", "--exists", *libraries)
+
+
 def _has_docker() -> bool:
     return succeeds("docker", "info") and (succeeds("docker", "compose", "version") or _installed("docker-compose"))
 
 
 CHECKS: Mapping[str, Callable[[], bool]] = {
+    "c-libraries": _has_c_libraries,
     "chromium": lambda: bool(find_chromium()),
     "compose-v2": partial(succeeds, "docker", "compose", "version"),
     "cpp": partial(_installed, "g++", "pkg-config", "protoc", "grpc_cpp_plugin"),

@@ -7,8 +7,8 @@ from tests.support.tracked import ROOT
 
 NIGHTLY = {
     "seeds-chaos": r"ottla/chaos/test_(services|simulation).py",
-    "suite-librdkafka": r"compat/test_suites.py.*\[librdkafka",
-    "suites": r"compat/test_suites.py",
+    "suite-librdkafka": r"compat/suites/.*\[librdkafka",
+    "suites": r"compat/suites/",
     "old-java-clients": r"compat/clients/test_old_clients.py::test_java_client",
     "old-clients": r"compat/clients/test_old_clients.py",
     "exactly-once": r"compat/clients/test_exactly_once.py",

@@ -1,9 +1,6 @@
-"""Other people's client tests (in OTTLA_TEST_TOOLS): all that pass on Apache Kafka pass here, less the exceptions in
-README.md.
-"""
+"""Other projects' tests of their clients: all that pass on Apache Kafka pass here, less those in ../README.md."""
 
 import asyncio
-import os
 import random
 import re
 import subprocess
@@ -18,15 +15,16 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.settings import LIKE_KAFKA
-from tests.needs import TEST_TOOLS
+from tests.compat.suites.kafka_python import KafkaPython
+from tests.compat.suites.librdkafka import Librdkafka
+from tests.needs import TEST_TOOLS, only_with
 
 LIMIT_S = 45 * 60.0
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(LIMIT_S), pytest.mark.needs("test-tools")]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(LIMIT_S)]
 
-SCRIPTS = TEST_TOOLS / "suites"
+HERE = Path(__file__).parent
 REPEATS_MAX = 2
-SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
-# The settings of the baselines.
+# Apache Kafka ran the suites with these settings.
 SETTINGS = {
     **LIKE_KAFKA,
     "num.partitions": "4",
@@ -46,9 +44,6 @@ SETTINGS = {
     "super.users": "User:ANONYMOUS",
     "allow.everyone.if.no.acl.found": "true",
 }
-BUILD_VARIABLES = {"CXXFLAGS": "-Wno-template-body"}
-"""Otherwise GCC refuses Debian's RapidJSON, and librdkafka skips the tests that read its statistics."""
-MISSING = "Kafka passes these, this broker does not:"
 EXCEPTION = re.compile(r"^\| (?P<suite>[a-z-]+) \| `(?P<test>[^`]+)` \| (?P<why>.+) \|$", re.MULTILINE)
 
 
@@ -73,47 +68,46 @@ class Exceptions(NamedTuple):
 
 def exceptions(suite: str) -> Exceptions:
     """Return a suite's exceptions from README.md, which gives the reason for each."""
-    text = (Path(__file__).parent / "README.md").read_text(encoding="utf-8")
+    text = (HERE.parent / "README.md").read_text(encoding="utf-8")
     found = [match for match in EXCEPTION.finditer(text) if match["suite"] == suite]
     varies = [match["test"] for match in found if match["why"].startswith("varies")]
     return Exceptions([each["test"] for each in found if each["test"] not in varies], varies)
-
-
-def run_script(folder: Path, *command: str, **variables: str) -> str:
-    """Run a script of the suites against a new cluster, and return its output."""
-    with fresh_cluster(folder) as bootstrap:
-        done = subprocess.run(
-            [str(SCRIPTS / command[0]), *command[1:], bootstrap],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=LIMIT_S,
-            check=False,
-            env=os.environ | BUILD_VARIABLES | variables,
-        )
-    print(done.stdout)
-    assert done.returncode <= 1, f"the suite could not run: {done.stdout[-2000:]}"
-    return done.stdout
-
-
-def passes_alone(suite: str, test: str, folder: Path) -> bool:
-    """Run one test of a suite. Each script reads only one of the variables."""
-    only = {"ONLY": test.partition("/")[0], "PYTEST_ARGS": f"-k {test.rpartition('::')[2]}"}
-    return f"PASS {test}" in run_script(folder, suite, **only).splitlines()
 
 
 def matches(test: str, patterns: list[str]) -> bool:
     return any(fnmatchcase(test, pattern) for pattern in patterns)
 
 
-@pytest.mark.parametrize("suite", SUITES)
-def test_suites_that_pass_on_apache_kafka_pass_on_ottla(suite: str, tmp_path: Path) -> None:
-    listed = run_script(tmp_path / "all", "compare", suite).partition(MISSING)[2].splitlines()
-    failed = [line.strip() for line in listed if line.startswith("  ")]
-    known = exceptions(suite)
+@pytest.mark.parametrize(
+    ("name", "install"),
+    [
+        pytest.param("kafka-python", KafkaPython, marks=only_with("lz4"), id="kafka-python"),
+        pytest.param("librdkafka", Librdkafka, marks=pytest.mark.needs("node", "c-libraries"), id="librdkafka"),
+    ],
+)
+def test_what_passes_on_apache_kafka_passes_on_ottla(
+    name: str, install: type[KafkaPython | Librdkafka], tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    suite, known = install(tmp_path_factory.mktemp(name)), exceptions(name)
+
+    def failures(*tests: str) -> list[str]:
+        with fresh_cluster(tmp_path_factory.mktemp("suite") / "cluster") as bootstrap:
+            return suite.failures(tests, bootstrap)
+
+    lines = (HERE / f"{name}.txt").read_text(encoding="utf-8").splitlines()
+    failed = failures(*(line for line in lines if not line.startswith("#")))
     assert [test for test in failed if not matches(test, known.fails + known.varies)] == []
     stale = [pattern for pattern in known.fails if not any(fnmatchcase(test, pattern) for test in failed)]
     assert stale == [], "these pass now: take them off the list in README.md"
-    for number, test in enumerate(test for test in failed if matches(test, known.varies)):
-        repeats = (passes_alone(suite, test, tmp_path / f"{number}-{repeat}") for repeat in range(REPEATS_MAX))
-        assert any(repeats), f"{test} is listed as varying, but has failed in every run"
+    for test in failed:
+        if matches(test, known.varies):
+            assert not all(failures(test) for _ in range(REPEATS_MAX)), f"{test} varies, but has failed in every run"
+
+
+@pytest.mark.needs("test-tools")
+@pytest.mark.parametrize("name", ["kcat", "java-tools"])
+def test_the_optional_suites_of_tools_pass(name: str, tmp_path: Path) -> None:
+    """The script fails unless all its checks that pass on Apache Kafka pass here."""
+    with fresh_cluster(tmp_path / "cluster") as bootstrap:
+        done = subprocess.run([TEST_TOOLS / "suites/compare", name, bootstrap], timeout=LIMIT_S, check=False)
+    assert done.returncode == 0
