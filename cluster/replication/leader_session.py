@@ -419,7 +419,7 @@ def _refusal(partition: Partition, request: Subscribe, reads: DiskReads) -> Part
     """Return why a follower cannot subscribe, or what it must do with its log first. None if it may get records."""
     log_, start = partition.log, partition.log.local_start_offset
     try:
-        partition.leader()
+        partition.require_leader()
         partition.check_epoch(request.leader_epoch)
         diverged_at = _divergence(partition, request, reads)
         if diverged_at is not None:

@@ -141,6 +141,10 @@ class Partition:
             role.leader_epoch,
         )
 
+    def require_leader(self) -> None:
+        """Raise the errors of `leader`."""
+        self.leader()
+
     def leader_in(self, leader_epoch: int) -> LeaderState:
         """Return the leader's state if the epoch is still `leader_epoch`. Raises NotLeaderOrFollowerError."""
         state = self.leader()

@@ -177,7 +177,7 @@ class FetchService:
                 raise TopicRecreatedError.of(request.topic, partition.identity.topic_id, str(request.topic_id))
             partition.check_epoch(request.leader_epoch)
             if not reader.any_replica:
-                partition.leader()
+                partition.require_leader()
             elif not isinstance(partition.role, LeaderState):
                 require_known_gaps(partition)
                 if request.offset >= partition.high_watermark:
@@ -476,7 +476,7 @@ class _PartialFetch:
         try:
             partition = self.partition(request)
             if not self._reader.any_replica:
-                partition.leader()
+                partition.require_leader()
         except OttlaError:
             return True
         return (

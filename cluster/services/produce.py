@@ -359,7 +359,7 @@ class ProduceService:
         if request.topic_id and request.topic_id != str(partition.identity.topic_id):
             raise TopicRecreatedError.of(request.topic, partition.identity.topic_id, request.topic_id)
         self._partitions.require_open(partition)
-        partition.leader()
+        partition.require_leader()
         return partition
 
     def refused(self, produced: Produced, error: OttlaError) -> Produced:
@@ -389,7 +389,7 @@ def _in_transaction(
     transaction: ProducerTransaction, partition: Partition, data: Buffer, batches: Buffer | ValidatedBatches
 ) -> TransactionalAppend:
     """Return the batches for the log. Raises the errors of `ProducerTransaction.check`."""
-    partition.leader()
+    partition.require_leader()
     header = parse_header(data)
     producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
     if header.is_transactional:

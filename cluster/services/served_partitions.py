@@ -102,7 +102,7 @@ class ServedPartitions:
             closed_at: A metadata offset at which the log was closed. Later leaders have applied it, too.
         """
         partition = self.serve(topic, index)
-        partition.leader()
+        partition.require_leader()
         if self._metadata.image.offset < closed_at:
             raise OffsetNotAvailableError(f"node {self._node_id} does not know yet that {topic} is closed: try again")
         if partition.high_watermark < partition.log.log_end_offset:

@@ -170,7 +170,7 @@ class OpenTransactionService:
 
     def _led(self, topic: str, index: int) -> Partition:
         partition = self._partitions.serve(topic, index)
-        partition.leader()
+        partition.require_leader()
         return partition
 
     def _observe(self, partition: Partition, producer_id: int) -> OpenTransaction | None:

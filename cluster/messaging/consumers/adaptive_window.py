@@ -31,6 +31,7 @@ class AdaptiveWindow:
         self._full_s: float | None = None
         """Since when the window is full, without anything being settled."""
         self._is_timing = False
+        """Whether `on_timeout` will be called."""
         limit.resize(RECORDS_MIN)
 
     def note_settled(self, count: int) -> None:

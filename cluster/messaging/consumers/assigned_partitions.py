@@ -59,11 +59,15 @@ class AssignedPartitions:
         )
         self._clock = NodeDueClock(node.clock)
         self._workers: dict[MemberPartition, PartitionWorker] = {}
+        """Each partition from its assignment until it is released. `_worker_tasks` has the same keys."""
         self._worker_tasks: dict[MemberPartition, asyncio.Task[None]] = {}
         self.workers = self._workers.values()
         self._stopping: set[MemberPartition] = set()
+        """Those of `_workers` that a call of `stop_reading` is releasing."""
         self._refusals: dict[PartitionWorker, Refusal] = {}
+        """The workers whose latest error is one of REFUSALS."""
         self.lost = LostRecords(node.metadata_view, consumer_changed)
+        # `open` sets these three.
         self._tasks: asyncio.TaskGroup
         self._logs: NodeLogs
         self._dead_letters: GroupDeadLetterTopic
@@ -118,7 +122,8 @@ class AssignedPartitions:
 
     def follow_purges(self) -> None:
         """Pass the marks of the newest metadata on to the partitions."""
-        if sum(map(self._follow_purge, self.workers)):
+        have_changed = [self._follow_purge(worker) for worker in self.workers]
+        if any(have_changed):
             self._records.return_unsent()
 
     def _follow_purge(self, worker: PartitionWorker) -> bool:
@@ -228,7 +233,7 @@ class AssignedPartitions:
         await wait_for_futures((task,))
         del self._workers[partition], self._worker_tasks[partition]
         self._refusals.pop(worker, None)
-        self._records.close_partition(worker.source[1:], committed=committed)
+        self._records.close_partition((worker.source.topic, worker.source.partition), committed=committed)
 
     def _changed(self) -> None:
         self.changes += 1

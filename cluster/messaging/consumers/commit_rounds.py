@@ -16,9 +16,13 @@ class CommitRounds:
 
     def __init__(self) -> None:
         self._next_round_s = 0.0
+        """Before this time, only a full round begins."""
         self._begun = asyncio.Event()
+        """Is set and cleared at once, so it wakes only the commits that wait at that moment."""
         self._waiting = 0
+        """The commits that have arrived for the next round."""
         self._timer: asyncio.TimerHandle | None = None
+        """Begins the next round. It exists exactly if `_waiting` is positive."""
 
     async def next_round(self) -> None:
         """Wait until a commit may be sent."""

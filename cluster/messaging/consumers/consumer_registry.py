@@ -28,14 +28,20 @@ class ConsumerRegistry:
         self.record_memory = RecordMemory(records_bytes)
         """The memory for the records of all consumers."""
         self._consumers: dict[str, HostedConsumer] = {}
+        """By member id, from `open` until the consumer has left its group."""
         self._tasks: asyncio.TaskGroup | None = None
+        """None unless `run_consumers` runs."""
         dependencies.service_epoch.on_begin.add(self._confirm_memberships)
         self._left = asyncio.Event()
+        """Wakes `close` when a consumer has left, or when waiting has become useless."""
         self._grace: asyncio.TimerHandle | None = None
+        """Calls `_give_up` unless this node's lease returns in time."""
         self._has_given_up = False
+        """Whether this node has been without its lease for GRACE_S."""
         self.is_closing = False
         """Whether this node is stopping and accepts no new clients."""
         self._streams_have_left = False
+        """Whether `close` has ended all consumers but those of Pull. From then on, Pull gets no new one either."""
         self.on_close: Callbacks[()] = Callbacks()
 
     async def run_consumers(self) -> None:

@@ -17,7 +17,7 @@ from ottla.retries import topic_names
 class ConsumerRights:
     """Checks one client's rights for one group. `request` names a row in the table of required rights."""
 
-    __slots__ = ("_authorizer", "_caller", "_checked", "_group", "_metadata", "_request")
+    __slots__ = ("_authorizer", "_caller", "_checked_changes", "_checked_revision", "_group", "_metadata", "_request")
 
     def __init__(self, authorizer: Authorizer, metadata: Metadata, caller: Caller, request: str, group: str) -> None:
         self._authorizer = authorizer
@@ -25,7 +25,9 @@ class ConsumerRights:
         self._caller = caller
         self._request = request
         self._group = group
-        self._checked: tuple[object, int] | None = None
+        self._checked_revision: object = None
+        self._checked_changes: int | None = None
+        """With these, `require_again` has last succeeded; None if it never has."""
 
     def require_topics(self, topics: Iterable[str]) -> None:
         """Raise AuthorizationError unless the client may consume these topics in the group."""
@@ -39,9 +41,9 @@ class ConsumerRights:
     def require_again(self, topics: Iterable[str], changes: int) -> None:
         """Do the same for each message of a stream, at no cost while the ACLs and the counter `changes` stay."""
         revision = self._authorizer.revision
-        if self._checked is None or self._checked[0] is not revision or self._checked[1] != changes:
+        if self._checked_revision is not revision or self._checked_changes != changes:
             self.require_topics(topics)
-            self._checked = revision, changes
+            self._checked_revision, self._checked_changes = revision, changes
 
     def may_consume(self, topic: str) -> bool:
         """Return whether the client may consume a topic that its pattern matches."""

@@ -69,11 +69,13 @@ class HostedGroupMember:
         self._join_limiter = join_limiter
         self._service_epoch = service_epoch
         self._confirmed_epoch = 0
+        """The service epoch in which the last answered heartbeat was sent; 0 before the first."""
         self._caller = caller
         self._client = MemberClient(caller.client_id or "grpc", f"/{caller.host}")
         self._membership = MemberProtocol(member_id, subscription)
         self._rng = rng
         self._woken = asyncio.Event()
+        """Set when the next heartbeat should not wait for its interval."""
 
     @property
     def ref(self) -> MemberRef:

@@ -43,7 +43,9 @@ class HostedConsumer:
         self.caller = caller
         self.group = options.subscription.group
         self._max_wait_s = 0.0
+        """How long the client may still acknowledge its records after `leave`."""
         self._leaving: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        """Done after the first call of `leave`."""
         self.state = ConsumerState()
         self.changed = asyncio.Event()
         name = f"{node.rng.getrandbits(48):x}"

@@ -129,7 +129,9 @@ class InFlightRecords:
         self._memory = memory
         self._consumer = GroupConsumer(dispatcher.source.group, queue)
         self._counted_bytes = 0
-        """What the memory budget has counted for this partition; -1 after `release`."""
+        """What the memory budget has counted for this partition."""
+        self._is_released = False
+        """Whether `release` has taken the partition out of the memory budget, for good."""
         memory.add_partition(dispatcher.source)
         self._queue = queue
         self.deliveries: dict[str, DeliveredRecord] = {}
@@ -137,10 +139,17 @@ class InFlightRecords:
         self._unfetched: deque[HandlerCall] = deque()
         """Calls whose records must be read from the retry log. `_fetching` moves them to `_fetched`."""
         self._fetching: asyncio.Task[None] | None = None
+        """At most one runs at a time."""
         self._fetched: deque[tuple[HandlerCall, Record]] = deque()
+        """Calls that have their records and wait for the next `deliver`. They are not in flight yet."""
         self._fetched_bytes = 0
-        self._changed, self._empty = asyncio.Event(), asyncio.Event()
+        """The size of the records in `_fetched`."""
+        self._changed = asyncio.Event()
+        """Wakes the feeding task when it may be able to read on."""
+        self._empty = asyncio.Event()
+        """Wakes `drain` when the last record in flight is settled."""
         self._closed = False
+        """Whether `drain` has begun. Nothing is read or delivered from then on."""
         self._is_drained = False
         """Whether `drain` has ended, so that the last commit may already be on its way."""
         self._found_nothing = False
@@ -391,7 +400,8 @@ class InFlightRecords:
         self.return_unsent()
         for delivery in in_flight.values():
             self._limit.refund(delivery.size)
-            if not self._hand_over_lease(delivery):
+            is_handed_over = self._hand_over_lease(delivery)
+            if not is_handed_over:
                 self.dispatcher.on_cancel(delivery.record.offset)
 
     def return_unsent(self) -> None:
@@ -436,16 +446,16 @@ class InFlightRecords:
     def release(self) -> None:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
         self.dispatcher.close()
-        if self._counted_bytes >= 0:
+        if not self._is_released:
             self._memory.remove_partition(self.dispatcher.source)
             self._memory.forget(self._consumer, self._changed)
             self._memory.change(self._consumer, -self._counted_bytes)
-            self._counted_bytes = -1
+            self._is_released = True
 
     def _update_memory(self) -> None:
         """Update the node's memory budget."""
         held = self._held_bytes
-        if self._counted_bytes not in (held, -1):
+        if held != self._counted_bytes and not self._is_released:
             change, self._counted_bytes = held - self._counted_bytes, held
             self._memory.change(self._consumer, change)
 

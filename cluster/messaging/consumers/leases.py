@@ -11,7 +11,7 @@ of the group or the topic. The coordinator also finds the partition of an ack id
 import re
 from collections.abc import Callable, Iterable, Iterator
 from heapq import heapify, heappop, heappush
-from operator import itemgetter
+from typing import NamedTuple
 
 import msgspec
 
@@ -60,16 +60,22 @@ def parse_lease(text: str) -> Lease | None:
         return None
 
 
+class _Granted(NamedTuple):
+    lease: Lease
+    deadline_s: float
+
+
 class Leases:
     """Finds leases by their ack id, by their pull, and by their deadline."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
-        self._leases: dict[str, tuple[Lease, float]] = {}
-        """Each with its deadline, by ack id."""
+        self._leases: dict[str, _Granted] = {}
+        """By ack id."""
         self._by_pull: dict[str, dict[str, None]] = {}
         """The ack ids of each pull, in the order of their delivery."""
         self._deadlines: list[tuple[float, str]] = []
+        """A heap of deadlines with their ack ids. It has each lease's, and may still have outdated ones."""
 
     def __len__(self) -> int:
         return len(self._leases)
@@ -81,7 +87,7 @@ class Leases:
         """Add or renew leases, which end in `left_s`."""
         deadline_s = self._now_s() + left_s
         for lease in leases:
-            self._leases[lease.ack_id] = lease, deadline_s
+            self._leases[lease.ack_id] = _Granted(lease, deadline_s)
             self._by_pull.setdefault(lease.pull_id, {})[lease.ack_id] = None
             heappush(self._deadlines, (deadline_s, lease.ack_id))
         if len(self._deadlines) > 2 * len(self._leases):
@@ -92,29 +98,29 @@ class Leases:
     def extend(self, ack_id: str) -> bool:
         """Restart the time of a lease. Returns False if it has ended."""
         if (entry := self._leases.get(ack_id)) is not None:
-            self.grant([entry[0]], entry[0].duration_s)
+            self.grant([entry.lease], entry.lease.duration_s)
         return entry is not None
 
     def find(self, ack_id: str) -> Lease | None:
         """Return a record's lease, or None if it has none."""
         entry = self._leases.get(ack_id)
-        return None if entry is None else entry[0]
+        return None if entry is None else entry.lease
 
     @property
     def last_deadline_s(self) -> float:
         """Return when all leases have ended, unless they are renewed; 0 without any."""
-        return max(map(itemgetter(1), self._leases.values()), default=0.0)
+        return max((entry.deadline_s for entry in self._leases.values()), default=0.0)
 
     def left_s(self, ack_id: str) -> float:
         """Return the time until the deadline; 0 without a lease."""
         entry = self._leases.get(ack_id)
-        return 0.0 if entry is None else max(0.0, entry[1] - self._now_s())
+        return 0.0 if entry is None else max(0.0, entry.deadline_s - self._now_s())
 
     def end(self, ack_id: str) -> Lease | None:
         """Forget a record's lease, and return it if it had one."""
         if (entry := self._leases.pop(ack_id, None)) is None:
             return None
-        lease = entry[0]
+        lease = entry.lease
         ack_ids = self._by_pull[lease.pull_id]
         del ack_ids[ack_id]
         if not ack_ids:
@@ -133,8 +139,8 @@ class Leases:
     def end_expired(self) -> Iterator[Lease]:
         """End the leases whose deadline has come, and yield them. Leases may change in between."""
         now_s = self._now_s()
-        while self._deadlines and self._deadlines[0][0] <= now_s:
+        while (next_s := self.next_deadline_s) is not None and next_s <= now_s:
             deadline_s, ack_id = heappop(self._deadlines)
-            if (entry := self._leases.get(ack_id)) is not None and entry[1] == deadline_s:
+            if (entry := self._leases.get(ack_id)) is not None and entry.deadline_s == deadline_s:
                 self.end(ack_id)
-                yield entry[0]
+                yield entry.lease

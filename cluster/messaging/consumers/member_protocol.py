@@ -51,8 +51,11 @@ class MemberProtocol:
         self.subscription = subscription
         self.epoch = JOINING
         self._owned: frozenset[MemberPartition] = frozenset()
+        """What the member reads, and reports in its heartbeats."""
         self._revoking: frozenset[MemberPartition] = frozenset()
+        """The part of `_owned` that it has been told to give up, until `ended`."""
         self._reported: frozenset[MemberPartition] | None = None
+        """`_owned` as of the last answered heartbeat; None if there was none since it joined."""
 
     @property
     def needs_heartbeat(self) -> bool:

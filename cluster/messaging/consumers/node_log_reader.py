@@ -50,9 +50,11 @@ class NodeLogReader:
         self._topic = topic
         self._partition = partition
         self._next = start
+        """Where the next read of batches begins; None until the log's start is known."""
         self.position = start or 0
         """All records before this offset were returned."""
         self._unpacker = BatchUnpacker(b"", 0, "")
+        """Has the records from `position` to `_next`, which are read but not returned yet."""
         self._end: int | None = None
         """The last stable offset at the latest read; -1 if the leader has not reported it."""
 

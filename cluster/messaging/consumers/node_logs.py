@@ -48,6 +48,11 @@ class _Batch:
         self.outcome: Outcome | None = None
 
 
+class _OpenBatch(NamedTuple):
+    batch: _Batch
+    builder: BatchBuilder
+
+
 class _AppendedOffset:
     """An awaitable for the offset of a record, which raises its error. Unlike a coroutine, it need not be awaited."""
 
@@ -76,18 +81,19 @@ class NodeLogs:
         self._lost = lost
         self._node = dependencies
         self._orders: dict[tuple[str, int], PublishOrder] = {}
-        self._open: tuple[_Batch, BatchBuilder] | None = None
+        """Keeps the batches of each partition in order. After an error, the next batch begins a new one."""
+        self._open: _OpenBatch | None = None
         """The batch that still accepts records, until its sender yields to the event loop."""
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
         """Begin to append a record. The returned awaitable gives its offset."""
         destination = _Destination(topic, partition, record.topic_id, asyncio.current_task())
         size = _size_of(record)
-        if self._open is not None and self._open[1].size + size > SHARED_BATCH_BYTES:
+        if self._open is not None and self._open.builder.size + size > SHARED_BATCH_BYTES:
             self._flush()
             # Hundreds of partitions may each have hundreds of records to write.
             await yield_to_loop()
-        if self._open is not None and self._open[0].destination != destination:
+        if self._open is not None and self._open.batch.destination != destination:
             self._flush()
         batch, builder = self._open or (_Batch(destination, self._order(topic, partition)), BatchBuilder())
         timestamp_ms = self._node.clock.wall_ms() if record.timestamp_ms is None else record.timestamp_ms
@@ -96,7 +102,7 @@ class NodeLogs:
             # The record came in a compressed batch, and no topic accepts it uncompressed.
             self._submit(batch, await run_in_cpu_thread(self._encoder(builder), compression=Compression.GZIP))
         elif self._open is None:
-            self._open = batch, builder
+            self._open = _OpenBatch(batch, builder)
             asyncio.get_running_loop().call_soon(self._flush)
         return _AppendedOffset(batch, index, self._flush)
 

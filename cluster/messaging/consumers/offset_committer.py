@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Collection, Sequence
+from typing import NamedTuple
 from uuid import UUID
 
 from ottla.cluster.messaging.consumers.commit_rounds import CommitRounds
@@ -32,6 +33,12 @@ class OffsetCommitRefusedError(OttlaError):
     code = ErrorCode.STALE_MEMBER_EPOCH
 
 
+class _UnwrittenAcks(NamedTuple):
+    barrier: int
+    """The retry log says that their records are resolved once it has been written up to here."""
+    ack_ids: list[str]
+
+
 class _UncommittedAcks:
     """The acknowledgements of one claimed partition, in the order of their arrival.
 
@@ -41,16 +48,17 @@ class _UncommittedAcks:
     def __init__(self, partition: Dispatcher) -> None:
         self._partition = partition
         self.new: list[str] = []
-        self._unwritten: deque[tuple[int, list[str]]] = deque()  # With their barriers.
+        self._unwritten: deque[_UnwrittenAcks] = deque()
+        """Acknowledgements pass from `new` through here to `written`."""
         self.written: list[str] = []
 
     def advance(self) -> None:
         """Move those to `written` that the next commit covers."""
         if self.new:
-            self._unwritten.append((self._partition.barrier(), self.new))
+            self._unwritten.append(_UnwrittenAcks(self._partition.barrier(), self.new))
             self.new = []
-        while self._unwritten and self._partition.has_written(self._unwritten[0][0]):
-            self.written += self._unwritten.popleft()[1]
+        while self._unwritten and self._partition.has_written(self._unwritten[0].barrier):
+            self.written += self._unwritten.popleft().ack_ids
 
     def all(self) -> list[str]:
         """Return all of them."""
@@ -78,11 +86,15 @@ class OffsetCommitter:
         self._member = member
         self._consumer_changed = consumer_changed
         self._changed = asyncio.Event()
-        # Only one commit at a time: if one overtook another, the group's position would go back.
+        """Set if a position may have changed since the last commit began."""
         self._committing = asyncio.Lock()
+        """Only one commit at a time: if one overtook another, the group's position would go back."""
         self._uncommitted: dict[Dispatcher, _UncommittedAcks] = {}
+        """Each acknowledgement is here, and then in `_acked` or `_lost` until `take_outcomes`."""
         self._acked: list[str] = []
+        """Those that a commit has covered."""
         self._lost: list[str] = []
+        """Those that came too late, or whose partition was lost before the commit."""
         self.topic_ids: dict[str, UUID] = {}
         """The assigned topics. A member gives up a deleted topic before it gets a new one with the same name."""
         self.tags: dict[tuple[str, int], str] = {}
@@ -183,13 +195,14 @@ class OffsetCommitter:
                     if (position := worker.position()) is None:
                         self._confirm_acks(partition)
                     else:
-                        changed.append((worker, partition, PartitionOffset(*worker.source[1:], *position)))
+                        _, topic, number = worker.source
+                        changed.append((worker, partition, PartitionOffset(topic, number, *position)))
             if not changed:
                 return
             codes = await self._commit([offset for *_, offset in changed])
             for (worker, partition, offset), code in zip(changed, codes, strict=True):
                 if not code:
-                    worker.on_commit(offset[2:])
+                    worker.on_commit((offset.offset, offset.metadata))
                     self._confirm_acks(partition)
         if ErrorCode.STALE_MEMBER_EPOCH in codes:
             # A rebalance has raised the member's epoch. The client may send nothing that causes another commit.
@@ -199,7 +212,10 @@ class OffsetCommitter:
     async def _commit(self, positions: Sequence[PartitionOffset]) -> Sequence[int]:
         topic_ids = {position.topic: self.topic_ids[position.topic] for position in positions}
         if self.tags:
-            positions = [each._replace(metadata=with_tag(each.metadata, self.tags[each[:2]])) for each in positions]
+            positions = [
+                each._replace(metadata=with_tag(each.metadata, self.tags[each.topic, each.partition]))
+                for each in positions
+            ]
         return await self._groups.commit(self._caller, self._member.ref, positions, MAX_WAIT_S, topic_ids)
 
     def _confirm_acks(self, partition: Dispatcher) -> None:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 
 from ottla.cluster.counters import ConsumerCounters
-from ottla.cluster.messaging.consumers.ack_ids import by_reading, parse_ack_id, reading_of, tag_of
+from ottla.cluster.messaging.consumers.ack_ids import by_reading, check_ack_ids, parse_ack_id, reading_of, tag_of
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, InFlightRecords
 from ottla.cluster.messaging.consumers.leases import Leases
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
@@ -43,11 +43,17 @@ class OutstandingRecords:
         """By `_key_of` their names and their ack ids."""
         self._key_of = reading_of if leases is None else tag_of
         self._latest: dict[tuple[str, int], InFlightRecords] = {}
+        """The same objects as in `_partitions`, by topic and partition. Claiming one again replaces it."""
         self._ready = PriorityQueue[InFlightRecords]()
+        """The partitions that may have a record to deliver, in the order of their turns."""
         self._claim_count = 0
+        """Gives each claim its own name, so that an ack id of an earlier one is recognized as late."""
         self._held: DeliveredRecord | None = None
+        """A record in flight that the client lacks: it did not fit into the last response, or must come alone."""
         self._last: DeliveredRecord | None = None
+        """The last record that `take_records` has returned. It may be settled by now."""
         self._deleted = 0
+        """Records that were deleted unfinished, and that no response has reported yet."""
 
     # Partitions.
 
@@ -56,7 +62,7 @@ class OutstandingRecords:
         self._claim_count += 1
         name = name or f"{self._name}-{self._claim_count}"
         opened = InFlightRecords(name, dispatcher, reader, self._limit, self.memory, self, self.leases)
-        topic_partition = dispatcher.source[1:]
+        topic_partition = dispatcher.source.topic, dispatcher.source.partition
         before = self._latest.get(topic_partition)
         if before is not None:
             # The partition was claimed again: records whose acknowledgement was not committed are delivered again.
@@ -230,14 +236,15 @@ class OutstandingRecords:
         for reading, its_ids in by_reading(ack_ids).items():
             if (partition := self._partitions.get(self._key_of(reading))) is None:
                 for ack_id in its_ids:
-                    parse_ack_id(ack_id)  # A malformed id is an error, not a late acknowledgement.
+                    check_ack_ids([ack_id])  # A malformed id is an error, not a late acknowledgement.
                     self._commits.add_late_ack(ack_id)
                 continue
             try:
                 for ack_id in its_ids:
                     if through:
                         self.acknowledge(partition.ack_ids_before(parse_ack_id(ack_id).offset))
-                    if partition.acknowledge(ack_id):
+                    is_finished = partition.acknowledge(ack_id)
+                    if is_finished:
                         self._commits.add_ack(partition.dispatcher, ack_id)
                     else:
                         self._commits.add_late_ack(ack_id)
@@ -257,9 +264,10 @@ class OutstandingRecords:
     ) -> None:
         """Deliver a record again after a delay, or make it a dead letter."""
         partition = self._partitions.get(self._key_of(ack_id))
-        if partition is None or not partition.nack(
+        was_in_flight = partition is not None and partition.nack(
             ack_id, after_ms, reason, reject=reject, postpone=postpone, max_deliveries=max_deliveries
-        ):
+        )
+        if not was_in_flight:
             self._commits.add_late_ack(ack_id)
         self.note_progress()
 

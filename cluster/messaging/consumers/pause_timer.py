@@ -17,7 +17,9 @@ class PauseTimer:
         self._clock = clock
         self._changed = changed
         self._pause: GroupPause | None = None
+        """As the metadata has it. It may be over by now."""
         self._timer: asyncio.TimerHandle | None = None
+        """Checks `is_paused` again."""
         self.is_paused = False
 
     def follow(self, pause: GroupPause | None) -> None:

@@ -8,6 +8,7 @@ may bring leases. With a rate, a new instance waits one second more: it does not
 
 import math
 from collections import deque
+from typing import NamedTuple
 
 from ottla.kraft.metadata.group_config import PullLimits
 from ottla.retries.core.partition_work import QueueLimit
@@ -17,15 +18,26 @@ TAKEOVER_MAX_S = 10.0
 """After this time, a partition that is still missing no longer holds back the others."""
 
 
+class _Grant(NamedTuple):
+    until_s: float
+    """When it leaves the window."""
+    jobs: int
+
+
 class PullLimiter:
     """Counts the deliveries of the last second. The limits are arguments, because they may change at any time."""
 
     def __init__(self) -> None:
-        self._takeover_ends_s: float | None = None  # None while all leases are known.
-        self._known_s = math.inf  # When the first takeover has ended.
-        self._recent: deque[tuple[float, int]] = deque()  # When each grant leaves the window, and its size.
+        self._takeover_ends_s: float | None = None
+        """When a missing partition stops holding back the others; None while all leases are known."""
+        self._known_s = math.inf
+        """When the first takeover has ended."""
+        self._recent: deque[_Grant] = deque()
+        """The grants in the window, oldest first."""
         self._recent_count = 0
-        self._full_until_s = -math.inf  # When the last grant that filled the window leaves it.
+        """The sum of their jobs."""
+        self._full_until_s = -math.inf
+        """When the last grant that filled the window leaves it."""
 
     def note_takeover(self, now_s: float, *, is_complete: bool) -> None:
         """Say whether the leases of all partitions are known now. Call it before `room`."""
@@ -43,8 +55,8 @@ class PullLimiter:
         """Return how many of the `wanted` jobs may be leased now, while clients have `leased` others."""
         if self._is_taking_over(now_s) or (limits.per_second and now_s < self._known_s + WINDOW_S):
             return 0
-        while self._recent and self._recent[0][0] <= now_s:
-            self._recent_count -= self._recent.popleft()[1]
+        while self._recent and self._recent[0].until_s <= now_s:
+            self._recent_count -= self._recent.popleft().jobs
         if limits.per_second:
             wanted = min(wanted, limits.per_second - self._recent_count)
         if limits.in_progress:
@@ -54,7 +66,7 @@ class PullLimiter:
     def note_leased(self, limits: PullLimits, count: int, now_s: float) -> None:
         """Count jobs that `room` has allowed."""
         if limits.per_second and count:
-            self._recent.append((now_s + WINDOW_S, count))
+            self._recent.append(_Grant(now_s + WINDOW_S, count))
             self._recent_count += count
             if self._recent_count >= limits.per_second:
                 self._full_until_s = now_s + WINDOW_S
@@ -63,7 +75,7 @@ class PullLimiter:
         """Return when `room` may grow although no lease has ended and no partition was taken over."""
         if self._is_taking_over(now_s):
             return self._takeover_ends_s
-        times_s = (self._known_s + WINDOW_S, self._recent[0][0] if self._recent else now_s)
+        times_s = (self._known_s + WINDOW_S, self._recent[0].until_s if self._recent else now_s)
         return min((time_s for time_s in times_s if time_s > now_s), default=None)
 
     def reached(self, limits: PullLimits, leased: int, now_s: float) -> QueueLimit | None:

@@ -57,12 +57,17 @@ class PulledGroup:
         self._timeouts: dict[str, asyncio.Timeout] = {}
         """Those of the waiting pulls, by their ids."""
         self._waiting = 0
+        """The pulls that hold `_lock` or wait for it. `_timeouts` lacks those whose wait has been ended."""
         self._may_have_records = asyncio.Event()
+        """Wakes the first pull, and acknowledgements that wait for a takeover."""
         self.jobs = PulledJobs(consumer, self._may_have_records.set)
         self.leases = self.jobs.leases
         self.closed = asyncio.Event()
         """Set when the partitions are released."""
-        self._used_s = self._next_loss_error_s = asyncio.get_running_loop().time()
+        self._used_s = asyncio.get_running_loop().time()
+        """When the last pull has ended."""
+        self._next_loss_error_s = self._used_s
+        """Until this time, lost records of one partition keep no pull from the other partitions."""
         self._limiter = PullLimiter()
 
     @property
@@ -219,8 +224,13 @@ class PulledGroup:
             if is_idle and not consumer.state.is_leaving:
                 # Only once: each call sets `changed`, and this loop would never wait again.
                 consumer.leave(0)
-            next_s = min(self.leases.next_deadline_s or idle_at_s, idle_at_s)
-            await wait_for_event(consumer.changed, max(next_s - now_s, 1.0 if next_s == idle_at_s else 0.0))
+            deadline_s = self.leases.next_deadline_s
+            if deadline_s is not None and deadline_s < idle_at_s:
+                wait_s = max(deadline_s - now_s, 0.0)
+            else:
+                # The idle time may be over while pulls or leases keep the group open.
+                wait_s = max(idle_at_s - now_s, 1.0)
+            await wait_for_event(consumer.changed, wait_s)
         self.jobs.confirm_acks()
 
     def hand_over(self) -> None:

@@ -143,12 +143,14 @@ class PulledJobs:
     def return_unprocessed(self, ack_ids: Iterable[str]) -> None:
         """Queue leased jobs that their client never received. This does not count as a delivery."""
         for ack_id in ack_ids:
-            if self.leases.end(ack_id):
+            lease = self.leases.end(ack_id)
+            if lease is not None:
                 self._records.return_unprocessed(ack_id)
 
     def nack(self, nack: NegativeAck) -> None:
         """Redeliver a record later, or never with `reject` or at the limit of its lease."""
-        if (lease := self.leases.end(nack.ack_id)) is not None:
+        lease = self.leases.end(nack.ack_id)
+        if lease is not None:
             self._consumer.nack(nack, lease.max_deliveries)
 
     async def expire_leases(self) -> None:

@@ -73,9 +73,11 @@ class RecordMemory:
         self.budget_bytes = budget_bytes
         self._half = budget_bytes // 2
         self._groups: dict[str, _Group] = {}
+        """Those that hold records or have partitions here."""
         self._sharing: set[str] = set()
         """The groups that hold records or are loading."""
         self._loading: set[str] = set()
+        """The part of `_sharing` that is loading a retry log."""
         self._waiting: dict[str, dict[asyncio.Event, GroupConsumer]] = {}
         """By group, in the order in which they began to wait."""
         self._caches: dict[RecordLookup, int] = {}
@@ -203,7 +205,9 @@ class RecordMemory:
         left = self._half - self.used
         if left > 0 and not self._loading:
             for name in tuple(self._waiting):
-                if self._is_loaded(name) and (left := self._wake(name, left)) <= 0:
+                if self._is_loaded(name):
+                    left = self._wake(name, left)
+                if left <= 0:
                     break
 
     def _wake(self, name: str, left: int) -> int:

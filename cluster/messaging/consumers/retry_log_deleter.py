@@ -85,9 +85,12 @@ class RetryLogDeleter:
         self._coordinators = coordinators
         self._admin = admin
         self._known: dict[UUID, _KnownLog] = {}
+        """By topic id. Each search adds new retry logs, and drops the deleted ones."""
         self._running: dict[str, asyncio.Task[None]] = {}
+        """The one task that deletes logs of a group, by its name."""
         self._slots = asyncio.Semaphore(GROUPS_AT_ONCE)
         self._tasks: asyncio.TaskGroup | None = None
+        """None unless `run_deletions` runs."""
 
     async def run_deletions(self) -> None:
         """Look for retry logs without a group until cancelled."""

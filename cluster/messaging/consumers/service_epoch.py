@@ -24,9 +24,15 @@ class ServiceEpoch:
         """The metadata offset that a coordinator must have applied to confirm a member."""
         self._metadata_view = metadata_view
         self._number = 0
+        """Of the latest epoch; 0 before the first."""
         self._services = 0
+        """How often this node has begun to serve. If it rises during a catch-up, that one begins no epoch."""
         self._serves = False
-        self._revived, self._begun = asyncio.Event(), asyncio.Event()
+        """What `service_changed` has said last."""
+        self._revived = asyncio.Event()
+        """Set if this node has begun to serve since the last catch-up began."""
+        self._begun = asyncio.Event()
+        """Set while the epoch `_number` lasts, which implies `_serves`."""
 
     def service_changed(self, serves: bool) -> None:
         """Record whether this node currently serves."""

@@ -123,7 +123,7 @@ class ControlClient:
         image = self._metadata_view.image
         plan = checked_plan(encoded_plan, group, image)
         planned = (*plan.sources, *plan.retry_logs)
-        present = await self._ends(image, [end[:2] for end in planned], timeout_s)
+        present = await self._ends(image, [(end.topic_id, end.partition) for end in planned], timeout_s)
         # The plan comes from a client. One that reached into the future would finish jobs unseen, for ever.
         ends = tuple(
             end._replace(offset=min(end.offset, now.offset), leader_epoch=min(end.leader_epoch, now.leader_epoch))
@@ -139,7 +139,8 @@ class ControlClient:
         return tuple(await map_at_once(partial(self._end, image, timeout_s), partitions, CONCURRENT_LOOKUPS))
 
     async def _end(self, image: MetadataImage, timeout_s: float, partition: tuple[UUID, int]) -> PartitionEnd:
-        topic, number = image.topics_by_id[partition[0]], partition[1]
+        topic_id, number = partition
+        topic = image.topics_by_id[topic_id]
         # The records of an open transaction are not published yet.
         offsets = await self._leaders.call(GetOffsetRange(topic.name, number, stable=True), timeout_s)
         return PartitionEnd(topic.topic_id, number, offsets.end, topic.partitions[number].leader_epoch)

@@ -39,7 +39,9 @@ def checked_plan(data: bytes, group: str, image: MetadataImage) -> PurgePlan:
     if (plan.cluster_id, plan.group) != (image.cluster_id, group):
         raise InvalidRequestError(f"this plan was made for another group or cluster: make one for group {group}")
     ends = (*plan.sources, *plan.retry_logs)
-    if len({end[:2] for end in ends}) < len(ends) or not all(is_valid(image, end) for end in ends):
+    if len({(end.topic_id, end.partition) for end in ends}) < len(ends) or not all(
+        is_valid(image, end) for end in ends
+    ):
         raise InvalidRequestError(
             f"a topic of group {group} was deleted, or may have lost records, since this plan was made: make a new one"
         )

@@ -56,12 +56,14 @@ class FinishedRetention:
         self._housekeeping = housekeeping
         self._disk = disk
         self._limited_log = RateLimitedLogger(log, LASTING_S)
-        self._stored: FinishTimes = {}  # What the file has.
+        self._stored: FinishTimes = {}
+        """What the file has."""
         try:
             self._stored = read(disk)
         except UnreadableFileError as error:
             log.warning("finished records count as finished from now on", error=str(error))
-        self._times = self._stored  # It is replaced, never changed.
+        self._times = self._stored
+        """The latest notes. It is replaced, never changed, so `_apply` sees if the clock was corrected meanwhile."""
         housekeeping.on_clock_set.add(self._correct_times)
 
     async def run_retention(self, interval_ms: int) -> None:

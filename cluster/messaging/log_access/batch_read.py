@@ -26,7 +26,9 @@ class BatchRead:
         self._node = dependencies
         self._query = query
         self._changed = asyncio.Event()
+        """Ends the wait at this node's replica."""
         self._due = Due()
+        """When `on_timeout` checks that wait."""
         self.high_watermark = -1
         """As last seen while the read found no records. If it is above the offset, an open transaction holds them."""
         self.superseding_offset = 0

@@ -40,7 +40,9 @@ class BatchUnpacker:
         self._offset = offset
         self._partition_name = partition_name
         self._records: Iterator[Record] = iter(())
+        """The rest of the open batch."""
         self._open_batch: tuple[BatchHeader, memoryview] | None = None
+        """The batch that `_records` come from, for its placeholder if one of them is unreadable."""
         self.unpacked_bytes = 0
         """The decompressed size of all batches that were opened."""
 

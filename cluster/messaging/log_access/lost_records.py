@@ -25,6 +25,7 @@ class LostRecords:
         self._metadata_view = metadata_view
         self._consumer_changed = consumer_changed
         self._reasons: dict[object, str] = {}
+        """The message for each read that has waited for REPORT_AFTER_S, and still waits."""
 
     def error(self) -> LostRecordsError | None:
         """Return an error for the client if a read has waited for some time."""
@@ -44,7 +45,8 @@ class LostRecords:
                 await asyncio.sleep(CHECK_S)
                 waited_s += CHECK_S
         finally:
-            if self._reasons.pop(read, None):
+            if read in self._reasons:
+                del self._reasons[read]
                 self._consumer_changed.set()
 
 

@@ -113,6 +113,7 @@ class PartitionLeaderClient:
         self._delete_records = delete_records
         self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(metadata_view))
         self._waiting_reads: dict[asyncio.Timeout, ReadBatches] = {}
+        """This node's reads that wait at a leader, each under the timeout that can end it early."""
 
     async def call(self, query: LeaderQuery, timeout_s: float = MAX_WAIT_S) -> LeaderAnswer:
         """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`.
@@ -208,7 +209,7 @@ class PartitionLeaderClient:
             # The partition may be new. If it was deleted instead, the asking node soon learns that itself.
             raise OffsetNotAvailableError(f"this node does not know {topic}-{index} yet: try again")
         partition = self._partitions.serve(topic, index)
-        partition.leader()
+        partition.require_leader()
         return partition
 
     async def _range_from(self, topic: str, index: int, start: ReadStart) -> LeaderAnswer:

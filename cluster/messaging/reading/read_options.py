@@ -93,6 +93,10 @@ class ReadOptions(NamedTuple):
             )
         return partitions.pop()
 
+    def check_key_has_not_moved(self, topic: TopicImage, cursor: Cursor) -> None:
+        """Raise the errors of `key_partition`."""
+        self.key_partition(topic, cursor)
+
 
 def _partition_of(key: bytes, topic: TopicImage, cursor: Cursor | None) -> int:
     partition = partition_for_key(key, len(topic.partitions))

@@ -47,6 +47,7 @@ class ReadService:
         self._node = dependencies
         self._supervisor = supervisor
         self._readers: dict[str, dict[TopicReader, None]] = {}
+        """By topic, in the order of their starts. No entry is empty."""
         self._start_slots = WeakValueDictionary[tuple[str, int], asyncio.Semaphore]()
         """By topic and number of partitions, so a leader that hangs holds up no reader of another topic."""
         self.waits = RecordWaits(dependencies, supervisor)

@@ -32,6 +32,7 @@ class RecordWaits:
         self._node = dependencies
         self._supervisor = supervisor
         self._waits: dict[ReadBatches, _Wait] = {}
+        """Each has at least one callback."""
 
     def __len__(self) -> int:
         return len(self._waits)

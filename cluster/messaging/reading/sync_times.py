@@ -8,6 +8,12 @@ A time may be too early, which costs an unnecessary rebuild at worst.
 """
 
 from collections.abc import Collection
+from typing import NamedTuple
+
+
+class _End(NamedTuple):
+    offset: int
+    time_ms: int
 
 
 class SyncTimes:
@@ -18,10 +24,12 @@ class SyncTimes:
         partitions that the call does not read.
         """
         self._times_ms = dict.fromkeys(partitions, start_ms)
+        """When the reader last had all readable records, for each partition of the call."""
         self._others_ms = [start_ms] if has_others else []
+        """The same for the cursor's other partitions together; empty without any."""
         self._unread = set(partitions) if is_new else set()
         """A reader that has nothing from a partition has no key that a tombstone could delete."""
-        self._ends: dict[int, list[tuple[int, int]]] = {}
+        self._ends: dict[int, list[_End]] = {}
         """The oldest and the latest end offset that the reader has not reached, each with its time. With the oldest,
         the time also advances for a reader that is always a little behind."""
 
@@ -39,11 +47,11 @@ class SyncTimes:
 
     def note_end(self, partition: int, end_offset: int, time_ms: int) -> None:
         """Note where the readable records have ended at this time."""
-        self._ends.setdefault(partition, [])[1:] = [(end_offset, time_ms)]
+        self._ends.setdefault(partition, [])[1:] = [_End(end_offset, time_ms)]
 
     def note_position(self, partition: int, offset: int) -> None:
         """Note that the cursor has moved."""
         self._unread.discard(partition)
         ends = self._ends.get(partition, [])
-        while ends and ends[0][0] <= offset:
-            self.note_at_end(partition, ends.pop(0)[1])
+        while ends and ends[0].offset <= offset:
+            self.note_at_end(partition, ends.pop(0).time_ms)

@@ -97,6 +97,7 @@ class TopicReader:
         self._end_offsets = {index: end for index, (position, end, _) in starts.items() if position.offset < end}
         """Of the partitions that have not caught up."""
         self._ready = dict.fromkeys(self._end_offsets if options.stops_at_end else starts)
+        """In the order of their turns. None of them is open or in `_waiting`."""
         self._waiting: dict[int, _Waiting] = {}
         """The longest wait comes first."""
         self._held_offsets: dict[int, int] = {}
@@ -105,6 +106,7 @@ class TopicReader:
         self._failed: set[int] = set()
         """The partitions whose latest read has failed."""
         self._refusal: Refusal | None = None
+        """The first error of a wait, which `check_topic` raises."""
         self._shared: OpenBatches | None = None
         """What a wait has read for a ready partition. Only one is kept, because the client may be slow."""
         self.batches: OpenBatches | None = None
@@ -169,7 +171,7 @@ class TopicReader:
                 # The log may never reach the old end offset again.
                 raise NotServingError(f"{topic.name}-{index} had an unclean election: call again with the last cursor")
         if self._options.key_partition_only:
-            self._options.key_partition(topic, self._cursor)
+            self._options.check_key_has_not_moved(topic, self._cursor)
         if self._follows_new_partitions:
             check_partition_count(topic.name, topic.partitions)
             for index in range(len(self._topic.partitions), len(topic.partitions)):

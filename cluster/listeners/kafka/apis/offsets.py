@@ -110,7 +110,7 @@ class KafkaOffsets:
     def _epoch_end(self, caller: Caller, topic: str, query: OffsetForLeaderPartition) -> EpochEndOffset:
         try:
             partition = self._partition(caller, "OffsetForLeaderEpoch", topic, query.partition)
-            partition.leader()
+            partition.require_leader()
             partition.check_epoch(query.current_leader_epoch)
             partition.log.state.require_complete()
         except OttlaError as error:
