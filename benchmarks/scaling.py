@@ -36,6 +36,7 @@ class Cost(NamedTuple):
     """What was measured for a setup."""
 
     records_per_s: float
+    records_per_batch: float
     cpu_s_per_million: float
     memory_mb: float
 
@@ -57,14 +58,18 @@ def measure(generator: Path, seconds: float, setup: Setup) -> Cost:
         # This also waits until all logs exist.
         produce(1000, RECORD_BYTES, 1)
         began_cpu_s = cpu_s(pids)
-        records, elapsed_s, _ = produce(round(seconds * 1000), RECORD_BYTES, setup.producers)
-        return Cost(records / elapsed_s, (cpu_s(pids) - began_cpu_s) / records * 1e6, max(map(resident_mb, pids)))
+        records, elapsed_s, _, batches = produce(round(seconds * 1000), RECORD_BYTES, setup.producers)
+        cpu_s_per_million = (cpu_s(pids) - began_cpu_s) / records * 1e6
+        return Cost(records / elapsed_s, records / batches, cpu_s_per_million, max(map(resident_mb, pids)))
 
 
 def section(name: str, costs: Mapping[int, Cost]) -> str:
     """Return a chart and a table in Markdown."""
     bars = [round(cost.cpu_s_per_million, 1) for cost in costs.values()]
-    rows = (f"| {count:,} | {rate:,.0f} | {cpu:.1f} | {memory:.0f} |\n" for count, (rate, cpu, memory) in costs.items())
+    rows = (
+        f"| {count:,} | {rate:,.0f} | {batch:.1f} | {cpu:.1f} | {memory:.0f} |\n"
+        for count, (rate, batch, cpu, memory) in costs.items()
+    )
     return f"""## {name.capitalize()}
 
 ```mermaid
@@ -75,8 +80,8 @@ xychart-beta
     bar {bars}
 ```
 
-| {name} | records/s | {CPU} | memory of the largest node, MB |
-| --- | --- | --- | --- |
+| {name} | records/s | records in a batch | {CPU} | memory of the largest node, MB |
+| --- | --- | --- | --- | --- |
 {"".join(rows)}"""
 
 

@@ -39,6 +39,8 @@ class Transfer(NamedTuple):
     records: int
     elapsed_s: float
     broker_cpu_s: float
+    batches: int = 0
+    """Only `produce-keys` counts them."""
 
     @property
     def cpu_s_per_million(self) -> float:
@@ -108,8 +110,8 @@ def run_load_generator(generator: Path, cluster: ProcessCluster, topic: str, *ar
     """Run a command of benchmarks/load/main.go."""
     command = [str(generator), cluster.addresses, topic, *map(str, arguments)]
     began_s, began_cpu_s = time.perf_counter(), cpu_s(cluster.pids)
-    records = int(subprocess.check_output(command, timeout=TIMEOUT_S))
-    return Transfer(records, time.perf_counter() - began_s, cpu_s(cluster.pids) - began_cpu_s)
+    records, *batches = map(int, subprocess.check_output(command, timeout=TIMEOUT_S).split())
+    return Transfer(records, time.perf_counter() - began_s, cpu_s(cluster.pids) - began_cpu_s, *batches)
 
 
 def measure_start(cluster: ProcessCluster) -> Figures:

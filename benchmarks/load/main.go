@@ -6,7 +6,8 @@
 //	load BOOTSTRAP TOPIC consume RECORDS
 //	load BOOTSTRAP TOPIC share MILLISECONDS RECORDS GROUP CONSUMERS RECORDS_PER_FETCH
 //
-// It prints the number of records that were acknowledged, received or accepted.
+// It prints the number of records that were acknowledged, received or accepted. After produce-keys, the number of
+// their batches follows.
 package main
 
 import (
@@ -43,6 +44,15 @@ func connect(options ...kgo.Opt) *kgo.Client {
 	return client
 }
 
+// It counts the batches that all producers of this process have written.
+type batchCounter struct{ atomic.Int64 }
+
+var batches batchCounter
+
+func (counter *batchCounter) OnProduceBatchWritten(kgo.BrokerMetadata, string, int32, kgo.ProduceBatchMetrics) {
+	counter.Add(1)
+}
+
 // It sends for at least the duration, and at least minRecords.
 func produce(topic string, duration time.Duration, minRecords int, size int, producers int, hasKeys bool) (records int) {
 	client := connect(
@@ -50,6 +60,7 @@ func produce(topic string, duration time.Duration, minRecords int, size int, pro
 		kgo.ProducerBatchMaxBytes(256<<10),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.MaxBufferedRecords(16<<20/size/producers),
+		kgo.WithHooks(&batches),
 	)
 	value := make([]byte, size)
 	rand.Read(value)
@@ -143,7 +154,8 @@ func main() {
 	case "fill":
 		fmt.Println(produce(topic, 0, argument(4), argument(5), 1, true))
 	case "produce-keys":
-		fmt.Println(produceKeys(topic, time.Duration(argument(4))*time.Millisecond, argument(5), argument(6)))
+		records := produceKeys(topic, time.Duration(argument(4))*time.Millisecond, argument(5), argument(6))
+		fmt.Println(records, batches.Load())
 	case "consume":
 		fmt.Println(consume(topic, argument(4)))
 	case "share":
