@@ -37,7 +37,7 @@ CLIENTS = __main__ app certificates cli client common.child_process common.fsync
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 
-.PHONY: help setup demo day chaos simulate test test-rest coverage fuzz mutants lock wheels lowest check proto wire docs site screenshots bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test test-rest coverage fuzz mutants lock wheels lowest check proto wire docs site screenshots reports bench bench-against compare clean
 help:            ## list the targets
 	@awk -F ':[^#]*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
@@ -134,8 +134,11 @@ site: setup      ## the documentation site, in build/site/html; fails on a broke
 	$(call install_step,$(INSTALL) --group site)
 	@$(BIN)/python -m docgen.build_site
 
-screenshots: setup  ## the pictures of docs/operations/console.md; needs Chromium, pngquant and an idle machine
+screenshots: setup  ## the pictures of the console that the manual shows; needs Chromium, pngquant and an idle machine
 	$(BIN)/python -m tests.integration.console.screenshots
+
+reports: setup   ## the sample reports of chaos tests; needs Java, Maven and an idle machine
+	$(BIN)/python -m docgen.reports
 
 bench: setup     ## the figures of docs/benchmarks.md
 	$(BIN)/python -m benchmarks.run

@@ -54,7 +54,7 @@ class ProcessCluster:
         self.client_settings: dict[str, Any] = {**(user.librdkafka_settings() if user else admin), **RECONNECT_QUICKLY}
         self.is_kafka = any("kafka.Kafka" in command for command in commands.values())
         self.folder = folder
-        self._commands = commands
+        self.commands = commands
         self._admin_settings = {**admin, **RECONNECT_QUICKLY}
         self._user = user
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
@@ -71,7 +71,7 @@ class ProcessCluster:
 
     def start(self) -> None:
         """Start all nodes, and wait until they serve clients. Raises RuntimeError with the end of the logs."""
-        for node_id in self._commands:
+        for node_id in self.commands:
             self.start_node(node_id)
         self._wait_for_brokers(self._admin_settings)
         if self._user is not None:
@@ -84,7 +84,7 @@ class ProcessCluster:
         if node_id in self._processes:
             self._processes[node_id].wait()
         with self.log_file(node_id).open("ab") as log:
-            command = self._commands[node_id]
+            command = self.commands[node_id]
             self._processes[node_id] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill_node(self, node_id: int) -> None:
@@ -112,12 +112,12 @@ class ProcessCluster:
         admin, deadline_s = AdminClient(settings), time.perf_counter() + TIMEOUT_S
         while time.perf_counter() < deadline_s and all(node.poll() is None for node in self._processes.values()):
             try:
-                if len(admin.list_topics(timeout=1).brokers) == len(self._commands):
+                if len(admin.list_topics(timeout=1).brokers) == len(self.commands):
                     return
             except KafkaException:
                 pass
             time.sleep(0.05)
-        logs = (self.log_file(node_id).read_text(errors="replace")[-1000:] for node_id in self._commands)
+        logs = (self.log_file(node_id).read_text(errors="replace")[-1000:] for node_id in self.commands)
         raise RuntimeError("the cluster did not start; the logs of its nodes end with:\n" + "\n".join(logs))
 
 

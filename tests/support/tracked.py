@@ -32,6 +32,12 @@ def written_python() -> list[Path]:
     ]
 
 
+def shown_screenshots() -> set[str]:
+    """Return the names of the files in docs/screenshots that a page shows or links to."""
+    texts = (path.read_text("utf-8") for path in tracked() if path.suffix == ".md")
+    return {name for text in texts for name in re.findall(r"screenshots/([\w-]+\.png)", text)}
+
+
 def copy_tracked(target: Path, *, symlinks: bool = True) -> None:
     """Copy the tracked files to `target`, for callers that modify or build the tree.
 

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from docgen import tour
 from docgen.generate import PAGES
 from ottla.cli.main.program import app
-from tests.support.tracked import ROOT, tracked
+from tests.support.tracked import ROOT, shown_screenshots, tracked
 
 DOCUMENTS = [path for path in tracked() if path.suffix == ".md"]
 LINK = re.compile(r"\]\(([^)\s]+)\)")
@@ -47,6 +47,10 @@ def test_relative_links_lead_somewhere(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     local = [each for each in LINK.findall(text) if "://" not in each]
     assert [link for link in local if not _leads_somewhere(path, link)] == []
+
+
+def test_the_screenshots_are_those_that_pages_show() -> None:
+    assert {path.name for path in (ROOT / "docs/screenshots").glob("*.png")} == shown_screenshots()
 
 
 def test_the_pages_that_the_source_names_exist() -> None:

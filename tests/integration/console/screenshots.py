@@ -1,4 +1,4 @@
-"""Takes the screenshots of docs/operations/console.md, and measures the size and first paint of each page.
+"""Takes the screenshots that the manual shows, and measures the size and first paint of each page.
 
 Run it on an idle machine: `make screenshots`. It needs Chromium and pngquant.
 """
@@ -21,7 +21,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.console import shop
 from tests.integration.console.tab import ConsoleTab, launched_browser
-from tests.support.tracked import ROOT
+from tests.support.tracked import ROOT, shown_screenshots
 
 PAGES = {
     "overview": "/",
@@ -87,21 +87,29 @@ def photograph_failover(browser: Browser, address: str, folder: Path) -> None:
     tab.context.close()
 
 
+def photograph_console(folder: Path, wait_s: float) -> None:
+    """Save every page in both themes, after the charts have had some time to fill."""
+    with running_shop() as cluster:
+        address = cluster.nodes[0].http
+        print(f"the console is at http://{address}; waiting {wait_s:g} s for its charts", flush=True)
+        time.sleep(wait_s)
+        with launched_browser() as browser:
+            photograph_pages(browser, address, PAGES, folder)
+            photograph_failover(browser, address, folder)
+            photograph_pages(browser, address, PAGES_AFTER_FAILOVER, folder)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--out", type=Path, default=ROOT / "docs" / "screenshots")
     parser.add_argument("--seconds", type=float, default=150, help="how long the charts fill before the first picture")
     options = parser.parse_args()
-    options.out.mkdir(parents=True, exist_ok=True)
-    with running_shop() as cluster:
-        address = cluster.nodes[0].http
-        print(f"the console is at http://{address}; waiting {options.seconds:g} s for its charts", flush=True)
-        time.sleep(options.seconds)
-        with launched_browser() as browser:
-            photograph_pages(browser, address, PAGES, options.out)
-            photograph_failover(browser, address, options.out)
-            photograph_pages(browser, address, PAGES_AFTER_FAILOVER, options.out)
-    subprocess.run(["pngquant", "--force", "--nofs", "--ext", ".png", *options.out.glob("*.png")], check=True)
+    with tempfile.TemporaryDirectory() as folder:
+        photograph_console(Path(folder), options.seconds)
+        options.out.mkdir(parents=True, exist_ok=True)
+        for name in shown_screenshots():
+            command = "pngquant", "--force", "--nofs", "--output", options.out / name, Path(folder, name)
+            subprocess.run(command, check=True)
     print(f"load {os.getloadavg()[0]:.1f}")
 
 
