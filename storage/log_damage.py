@@ -1,4 +1,4 @@
-"""Owns what a log knows about its damage. `docs/start/guarantees.md#damaged-replicas` has the table of the states.
+"""Owns what a log knows about its damage. `docs/operations/runbook.md#damaged-files` has the table of the states.
 
 Damage belongs to offsets, not to the replica: a log serves all its other records, and can lead.
 

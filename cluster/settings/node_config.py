@@ -335,7 +335,7 @@ class NodeConfig(TlsSettings, frozen=True, kw_only=True, rename=lambda name: nam
             ge=1,
             le=2**31 - 1,
             description="How many new connections per second one client listener accepts. Excess connections wait, "
-            "and are closed after a second. A gRPC listener with neither TLS nor logins has no limit.",
+            "and are closed after a second.",
         ),
     ] = 2**31 - 1
     connections_max_idle_ms: Annotated[

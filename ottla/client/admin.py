@@ -511,7 +511,7 @@ class Admin:
         Args:
             group_id: A group that uses Pull. It need not exist yet.
             max_deliveries_per_second: The most jobs that are handed out in any second.
-            max_in_progress: The most jobs that are leased at a time.
+            max_in_progress: The most jobs that workers hold at a time.
 
         Raises:
             BrokerError: With NON_EMPTY_GROUP, the group has members that would ignore the limits.

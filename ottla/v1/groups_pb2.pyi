@@ -1243,7 +1243,7 @@ class JobInProgress(_message.Message):
     """The worker's user and address. They are empty for a handler: DescribeGroups has the partition's member."""
     host: _builtins.str
     time_left_ms: _builtins.int
-    """Only for Pull: the time until the lease ends."""
+    """Only for Pull: the time until its deadline."""
     def __init__(
         self,
         *,
@@ -1513,7 +1513,7 @@ class LimitGroupRequest(_message.Message):
     max_deliveries_per_second: _builtins.int
     """The most jobs that all calls of Pull get in any second, including retries."""
     max_in_progress: _builtins.int
-    """The most leases at a time. After a crash of the coordinator, earlier jobs may still run beside them."""
+    """The most held jobs at a time. After a crash of the coordinator, earlier jobs may still run beside them."""
     def __init__(
         self,
         *,

@@ -1137,10 +1137,10 @@ Global___ConsumeResponse: _TypeAlias = ConsumeResponse  # noqa: Y015
 @_typing.final
 class PullRequest(_message.Message):
     """Each missed deadline, and each nack without `postpone`, raises `delivery`. If the group's coordinator crashes, the
-    leased records are delivered again, and that delivery does not count.
+    held records are delivered again, and that delivery does not count.
 
     An empty response leaves out the partitions of the group's other members, which for some seconds can include its
-    former coordinator. If such a member gets a partition, its leases can be acknowledged for 30 s more.
+    former coordinator. If such a member gets a partition, its held records can be acknowledged for 30 s more.
 
     A group's start is fixed when a call returns an empty response. To skip the existing records, set
     START_POSITION_LATEST only in the first call: a group that keeps it also skips the first records of partitions that
@@ -1201,9 +1201,9 @@ class PullRequest(_message.Message):
     dead_letter_expired: _builtins.bool
     """As in Subscription. The call that begins to read the group decides; later ones may omit it."""
     max_deliveries: _builtins.int
-    """After this many deliveries without an ack, a record that this call leases goes to GROUP.dead-letters. 0: never.
-    A missed deadline counts like the end of a stream in Subscription: only a record that was leased alone is given up,
-    and a record whose `delivery` reaches the limit that way is leased alone. Calls may have different limits.
+    """After this many deliveries without an ack, a record that this call returns goes to GROUP.dead-letters. 0: never.
+    A missed deadline counts like the end of a stream in Subscription: only a record that was pulled alone is given up,
+    and a record whose `delivery` reaches the limit that way is pulled alone. Calls may have different limits.
     """
     start: Global___StartPosition.ValueType
     """Applies only to partitions for which the group has no committed offset. If calls differ, the most recent one
@@ -1277,8 +1277,8 @@ class AcknowledgeRequest(_message.Message):
     group: _builtins.str
     @_builtins.property
     def ack(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Finishes these records, also after their deadline. If one was leased again, the next record of its key waits until
-        that lease has ended.
+        """Finishes these records, also after their deadline. If one was pulled again, the next record of its key waits while
+        that caller holds it.
         """
 
     @_builtins.property
@@ -1312,7 +1312,7 @@ class AcknowledgeResponse(_message.Message):
     ACK_LOST_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def ack_lost(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The ids in `extend` whose lease has ended, and those in `ack` that have finished nothing: the record has become a
+        """The ids in `extend` that are no longer held, and those in `ack` that have finished nothing: the record has become a
         dead letter, the offsets were reset, the topic was created again, or the coordinator has crashed.
         """
 

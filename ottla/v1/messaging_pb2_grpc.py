@@ -188,8 +188,8 @@ class MessagingServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Pull(self, request, context):
-        """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-        Leases survive a planned stop or move of the group's coordinator.
+        """Takes records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+        The caller holds them until their deadline, even through a planned stop or move of the group's coordinator.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -78,8 +78,8 @@ class MessagingServiceStub:
     delivered to other members.
     """
     Pull: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]
-    """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-    Leases survive a planned stop or move of the group's coordinator.
+    """Takes records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+    The caller holds them until their deadline, even through a planned stop or move of the group's coordinator.
     """
     Acknowledge: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]
     """Acknowledges, rejects or extends pulled records."""
@@ -146,8 +146,8 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     delivered to other members.
     """
     Pull: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PullRequest, _messaging_pb2.PullResponse]  # type: ignore[assignment]
-    """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-    Leases survive a planned stop or move of the group's coordinator.
+    """Takes records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+    The caller holds them until their deadline, even through a planned stop or move of the group's coordinator.
     """
     Acknowledge: _aio.UnaryUnaryMultiCallable[_messaging_pb2.AcknowledgeRequest, _messaging_pb2.AcknowledgeResponse]  # type: ignore[assignment]
     """Acknowledges, rejects or extends pulled records."""
@@ -265,8 +265,8 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _messaging_pb2.PullRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_messaging_pb2.PullResponse, _abc.Awaitable[_messaging_pb2.PullResponse]]:
-        """Leases records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
-        Leases survive a planned stop or move of the group's coordinator.
+        """Takes records of a group by long polling, without joining the group: for slow jobs, scripts, timers and functions.
+        The caller holds them until their deadline, even through a planned stop or move of the group's coordinator.
         """
 
     @_abc_1.abstractmethod

@@ -3,9 +3,9 @@
 import re
 
 from ottla.local.cluster import LocalCluster
-from tests.support.examples import example
 from tests.support.tracked import ROOT
 
+FILES = {"envoy": "envoy.yaml", "haproxy": "ottla.cfg", "nginx": "ottla.conf"}
 ENVOY_TLS = """
       transport_socket:
         name: envoy.transport_sockets.tls
@@ -21,11 +21,8 @@ TLS_TO_NODES = {
 
 
 def shown(proxy: str, cluster: LocalCluster, port: int) -> str:
-    """Return the page's configuration with this test's ports, and with TLS if the nodes have it."""
-    if proxy == "envoy":
-        text = (ROOT / "deploy/envoy/envoy.yaml").read_text("utf-8").replace("0.0.0.0", "127.0.0.1")
-    else:
-        text = example(f"grpc/balancer/{proxy}")
+    """Return a proxy's configuration with this test's ports, and with TLS if the nodes have it."""
+    text = (ROOT / "deploy" / proxy / FILES[proxy]).read_text("utf-8").replace("0.0.0.0", "127.0.0.1")
     for number, each in enumerate(cluster.nodes, start=1):
         text = text.replace(f"1909{number}", each.grpc.rpartition(":")[2])
         text = text.replace(f"port 1939{number}", f"port {each.http.rpartition(':')[2]}")
