@@ -7,7 +7,9 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.compat.clients.programs import fetch
 
@@ -16,6 +18,13 @@ BUILD_S, TEST_S = 1200, 300
 TESTS_AT_ONCE = 4
 """Most of their time is spent waiting."""
 COLOUR = re.compile(r"\x1b\[[\d;]*m")
+
+
+class _Run(NamedTuple):
+    """What one process runs. It selects programs only by their number, which several may share."""
+
+    number: str
+    function: str
 
 
 class Librdkafka:
@@ -42,7 +51,7 @@ class Librdkafka:
         script.chmod(0o755)
 
     def failures(self, tests: Sequence[str], bootstrap: str) -> list[str]:
-        """Run each test in a process of its own, and return those that have not passed."""
+        """Run the tests, and return those that have not passed."""
         settings = self._folder / "test.conf"
         settings.write_text(f"bootstrap.servers={bootstrap}\ntest.topic.random=true\n")
         variables = {
@@ -52,14 +61,16 @@ class Librdkafka:
             "RDKAFKA_TEST_CONF": str(settings),
             "TEST_KAFKA_VERSION": "4.4.0.0",
         }
+        runs = list(dict.fromkeys(map(_run_of, tests)))
         with ThreadPoolExecutor(TESTS_AT_ONCE) as threads:
-            results = threads.map(lambda test: self._passes(test, variables), tests)
-            return [test for test, has_passed in zip(tests, results, strict=True) if not has_passed]
+            outputs = dict(zip(runs, threads.map(partial(self._output, variables), runs), strict=True))
+        failed = [test for test in tests if not _has_passed(test, outputs[_run_of(test)])]
+        for test in failed:
+            print(f"=== {test}\n{outputs[_run_of(test)][-10_000:]}")
+        return failed
 
-    def _passes(self, test: str, variables: dict[str, str]) -> bool:
-        program, _, function = test.partition("/")
-        # The runner selects programs only by their number, which several may share.
-        selection = {"TESTS": program.partition("_")[0]} | ({"SUBTESTS": f"{function}:"} if function else {})
+    def _output(self, variables: dict[str, str], run: _Run) -> str:
+        selection = {"TESTS": run.number} | ({"SUBTESTS": f"{run.function}:"} if run.function else {})
         # One at a time, and without those that need no broker, emulate a network or have known issues.
         done = subprocess.run(
             ["timeout", "--signal=KILL", f"{TEST_S}", "./test-runner", "-p1", "-L", "-E", "-K"],
@@ -69,10 +80,16 @@ class Librdkafka:
             stderr=subprocess.STDOUT,
             check=False,
         )
-        output = COLOUR.sub("", done.stdout.decode(errors="replace"))
-        # A program also passes if it has left out all its functions, in no time.
-        summary = re.search(rf"^\| {program} +\| +PASSED \| +(?!0\.000s)\d", output, re.MULTILINE)
-        has_passed = bool(summary and (not function or re.search(rf"\[ {function}:.*: PASS", output)))
-        if not has_passed:
-            print(f"=== {test}\n{output[-4000:]}")
-        return has_passed
+        return COLOUR.sub("", done.stdout.decode(errors="replace"))
+
+
+def _run_of(test: str) -> _Run:
+    return _Run(test.partition("_")[0], test.partition("/")[2])
+
+
+def _has_passed(test: str, output: str) -> bool:
+    """The exit code and the summary do not tell, because another program of the same run may fail and abort it."""
+    program, _, function = test.partition("/")
+    # A program also passes if it has left out all its functions, in no time.
+    result = re.search(rf"/ +(?!0\.000s)[\d.]+s\] =+ Test {program} PASSED", output)
+    return bool(result and (not function or re.search(rf"\[ {function}:.*: PASS", output)))
