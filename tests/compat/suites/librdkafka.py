@@ -91,5 +91,5 @@ def _has_passed(test: str, output: str) -> bool:
     """The exit code and the summary do not tell, because another program of the same run may fail and abort it."""
     program, _, function = test.partition("/")
     # A program also passes if it has left out all its functions, in no time.
-    result = re.search(rf"/ +(?!0\.000s)[\d.]+s\] =+ Test {program} PASSED", output)
+    result = re.search(rf"/ *(?!0\.000s)[\d.]+s\] =+ Test {program} PASSED", output)
     return bool(result and (not function or re.search(rf"\[ {function}:.*: PASS", output)))
