@@ -133,7 +133,7 @@ class DelayLeader:
     @property
     def has_room(self) -> bool:
         """Whether this node may store further batches."""
-        return sum(len(shard.machine.waiting) for shard in self.runtime.shards()) < WAITING_MAX
+        return sum(shard.machine.batches for shard in self.runtime.shards()) < WAITING_MAX
 
     def require_room(self) -> None:
         """Raise TooManyDelaysError unless this node may store further batches."""

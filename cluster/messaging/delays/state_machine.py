@@ -128,6 +128,11 @@ class DelayStateMachine:
         # Delivered batches that could not be marked in the log. By partition: when to retry, and their names.
         self._unmarked: dict[str, tuple[int, list[str]]] = {}
 
+    @property
+    def batches(self) -> int:
+        """The number of batches that wait, for their time or for a marker."""
+        return len(self.waiting) + sum(map(len, self.in_transactions.values()))
+
     def versions_of(self, label: str) -> list[PendingDelivery]:
         """Return what waits under a name, the latest last. Earlier ones were replaced too late."""
         return sorted(self._by_lock_key.get(label, ()), key=lambda delivery: delivery.place)
