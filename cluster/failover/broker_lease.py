@@ -40,7 +40,6 @@ from enum import Enum
 from typing import Literal
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock
-from ottla.cluster.event_loop.fresh_call import FreshCall
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.common.callbacks import Callbacks
@@ -115,8 +114,8 @@ class BrokerLease:
         clock.on_compared.add(self.renew_soon)
         self.is_only_voter, self.has_damage, self.measure = is_only_voter, has_damage, measure
         self._controller, self._incarnation, self._metadata = controller, incarnation, metadata
-        self._clock, self._now_ms = clock, clock.now_ms
-        self._confirmations = FreshCall(self._read_index)
+        self._now_ms = clock.now_ms
+        self._clock = clock
         self._heartbeat_interval_s = heartbeat_interval_ms / 1000
         self._session_timeout_ms, self._suspect_ms = session_timeout_ms, suspect_ms
         self._unrivalled_until_ms = unrivalled_until_ms
@@ -267,9 +266,6 @@ class BrokerLease:
 
         A lease alone does not prove a leadership, because the controller also moves leaderships off live brokers.
         """
-        await self._confirmations.run_shared()
-
-    async def _read_index(self) -> None:
         if self.holds:
             # After this timeout the lease has expired, or a later heartbeat has renewed it and brought the metadata.
             with suppress(OttlaError):

@@ -51,6 +51,7 @@ class Lifecycle:
                         broker.transactions.marker_sender.send_markers(),
                         broker.messaging.publish.rounds.run_rounds(),
                         broker.messaging.key_indexes.run_indexes(),
+                        broker.messaging.get_leader.confirmations.run_when_needed(),
                         broker.housekeeping.run_housekeeping(),
                         broker.housekeeping.run_checkpoints(
                             broker.environment.recovery_cost_max, lambda: broker.clock.is_compared

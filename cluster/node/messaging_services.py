@@ -66,7 +66,8 @@ class MessagingServices:
         )
         shares = read_shares(broker.config)
         self.key_indexes = NodeIndexes(broker.node_id, shares.key_indexes_bytes)
-        self.gets = GetService(GetLeader(partitions, admin, self.key_indexes), rpc, admin, clock)
+        self.get_leader = GetLeader(partitions, admin, self.key_indexes, broker.replicas.pace)
+        self.gets = GetService(self.get_leader, rpc, admin, clock)
         dependencies = ConsumerDependencies(
             incarnation=broker.incarnation,
             lease=broker.lease,

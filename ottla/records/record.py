@@ -288,8 +288,11 @@ def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # no
     _check_end(header, data, position)
 
 
-def record_at(offset: int, batch: Buffer) -> Record | None:
-    """Decode one record of a batch whose CRC was checked; None if it lacks the offset. Raises as `unpack`."""
+def cut_record(offset: int, batch: Buffer) -> tuple[BatchHeader, bytes] | None:
+    """Return what `decode_records` needs for one record of a batch whose CRC was checked; None if it lacks the offset.
+
+    Raises the errors of `unpack`.
+    """
     header = parse_header(batch)
     if not header.base_offset <= offset <= header.last_offset:
         return None
@@ -305,7 +308,7 @@ def record_at(offset: int, batch: Buffer) -> Record | None:
             # The offset follows the attributes and the timestamp.
             if wanted == (place if are_counted else read_varint(data, read_varint(data, begin + 1)[1])[0]):
                 alone = header._replace(base_offset=offset, last_offset_delta=0, records_count=1)
-                return next(_decode_records(alone, bytes(data[position : begin + length])))
+                return alone, bytes(data[position : begin + length])
             position = begin + length
     except IndexError:
         raise _truncated(header) from None

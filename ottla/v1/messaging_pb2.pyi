@@ -130,7 +130,9 @@ class PublishRequest(_message.Message):
     request id.
     """
     delay_ms: _builtins.int
-    """Like deliver_at, but as a delay that starts when the request is accepted. Set only one of the two."""
+    """Like deliver_at, but as a delay that starts when the request is accepted. Set only one of the two. It
+    holds at most 24 days, and some libraries silently wrap a larger number.
+    """
     ttl_ms: _builtins.int
     """Time to live, from when the records are visible. Consume, Pull and handlers skip a record after it. Other clients
     see the header ottla-expires-at, in milliseconds since the epoch. 0: no limit; at most 366 days.
@@ -419,14 +421,15 @@ class GetRequest(_message.Message):
     TEXT_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     key: _builtins.bytes
+    """In JSON, this is base64."""
     key_text: _builtins.str
-    """An alternative to key, for text."""
+    """An alternative to key, for text: `{"topic": "orders", "keyText": "4711", "text": true}`."""
     partition: _builtins.int
     """If absent, the partition that Publish chooses for the key. Set it if the key's writers choose another: the node
     then looks only there, and does not ask whether the key may lie elsewhere.
     """
     text: _builtins.bool
-    """Use key_text and value_text in the record instead of bytes. Headers get value_text besides value."""
+    """Use key_text and value_text, unless they are empty or not UTF-8. Headers get value_text besides value."""
     def __init__(
         self,
         *,

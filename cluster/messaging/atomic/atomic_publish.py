@@ -22,9 +22,9 @@ from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.messaging.conditional.conditional_service import Condition, ConditionalPublishService
+from ottla.cluster.messaging.delays.delay_leader import DelayTransaction
 from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
 from ottla.cluster.messaging.delays.records import DelayTarget
-from ottla.cluster.messaging.delays.requests import DelayTransaction
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import PublishNotConfirmedError
 from ottla.cluster.peers.network import TrafficClass
@@ -248,8 +248,8 @@ class AtomicPublishService:
         if delayed is not None:
             # No other batch has this id, not even that of an aborted attempt.
             data = _resealed(data, producer_id=id_of(f"{transactional_id} {producer} {index}"))
-            delayed = delayed._replace(batch=data, transaction=DelayTransaction(transactional_id, producer))
-            outcome = self._delays.submit(DelayTarget(topic, partition), delayed, timeout_s, None)
+            target, transaction = DelayTarget(topic, partition), DelayTransaction(transactional_id, producer)
+            outcome = self._delays.submit(target, delayed._replace(batch=data), timeout_s, None, transaction)
         else:
             producer_id, epoch = producer
             data = _resealed(data, attributes=TRANSACTIONAL_BIT, producer_id=producer_id, producer_epoch=epoch)

@@ -57,7 +57,7 @@ class ConditionalPublishService:
             if condition.by_key:
                 self.refuse_grown(topic)
             reason = f"the cursor has no position for {topic}-{partition}, to which the keys belong"
-            raise CursorTooOldError(reason, "get one from a Read that includes this partition")
+            raise CursorTooOldError(reason, "use the partition that Get has returned, or Read this one")
         return position
 
     def submit(

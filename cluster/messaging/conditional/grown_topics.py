@@ -35,5 +35,6 @@ def describe_growth(topic: TopicImage) -> str:
         f"{topic.name} has gained partitions ({topic.original_partitions} at first, now {len(topic.partitions)}), so a "
         "key's records may lie in two of them: "
         f"move to a new topic with `{command_line('ottla topics copy {} NEW --by-key', topic.name)}`"
-        ", or let all readers and writers of the key name the partition that has its earlier records"
+        ", or let all readers and writers of the key name the partition that has its earlier records, which "
+        f"`{command_line('ottla topics trace {} KEY', topic.name)}` shows"
     )

@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from typing import NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -14,11 +15,12 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.messaging.delays.receipts import ROUND_MS, batch_receipt_key
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
-from ottla.cluster.messaging.delays.requests import ApplyChange, DelayTransaction, StoreDelay
+from ottla.cluster.messaging.delays.requests import ApplyChange, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
 from ottla.cluster.messaging.delays.summary import UNKNOWN_RECORDS, BatchSummary
 from ottla.cluster.messaging.publishing.repeated_requests import check_same, reused_id
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriable_refusal
+from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.transactions.service import TransactionService
 from ottla.common import formats
 from ottla.common.clock import Clock
@@ -28,6 +30,7 @@ from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import parse_header
+from ottla.records.transactions import ProducerIdAndEpoch
 
 WAITING_MAX = 250_000
 """Batches that a node stores until they are due, each with some 400 bytes of memory.
@@ -54,6 +57,13 @@ class TooManyReceiptsError(OttlaError):
     retry_after_ms = ROUND_MS
 
 
+class DelayTransaction(NamedTuple):
+    """The transaction of an atomic publish. Its delayed records wait for their time only once it has committed."""
+
+    transactional_id: str
+    producer: ProducerIdAndEpoch
+
+
 class DelayedBatch(msgspec.Struct, frozen=True, array_like=True):
     """One request's records for a partition. The fields match those of `DelayValue` and `DueTime`."""
 
@@ -62,7 +72,6 @@ class DelayedBatch(msgspec.Struct, frozen=True, array_like=True):
     due_ms: int
     delay_ms: int | None = None
     summary: BatchSummary = UNKNOWN_RECORDS
-    transaction: DelayTransaction | None = None
 
 
 class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -73,6 +82,7 @@ class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
     partition: int
     timeout_ms: int
     delays: Sequence[DelayedBatch]
+    transaction: DelayTransaction | None = None
 
 
 class DelayLeader:
@@ -108,22 +118,19 @@ class DelayLeader:
             return CommittedBatches.of([Refusal.of(error)] * max(1, len(request.delays)))
         try:
             async with asyncio.timeout(request.timeout_ms / 1000):
-                refusals = await _each_in_a_task(partial(self._store, shard), stores)
+                store = partial(_store_once, shard)
+                if request.transaction is not None:
+                    store = partial(_store_in, await self._verify(shard, request.transaction), shard)
+                refusals = await _each_in_a_task(store, stores)
         except TimeoutError:
             return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
         return CommittedBatches.of(-1 if refusal is None else Refusal.of(refusal) for refusal in refusals)
 
-    async def _store(self, shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
-        if request.transaction is None:
-            await _store_once(shard, request)
-            return
-        transactional_id, producer = request.transaction
-        transaction = self._transactions.publish_transaction(transactional_id)
-        if transaction.needs_verification(shard.partition, producer):
-            await transaction.verify((shard.partition,), producer)
-        # A repeat only replaces its batch, because nothing is sent before the marker.
-        transaction.check(shard.partition, producer)
-        await shard.call(request)
+    async def _verify(self, shard: CoordinatorShard[DelayStateMachine], sent: DelayTransaction) -> ProducerTransaction:
+        transaction = self._transactions.publish_transaction(sent.transactional_id)
+        if transaction.needs_verification(shard.partition, sent.producer):
+            await transaction.verify((shard.partition,), sent.producer)
+        return transaction
 
     @property
     def format_version(self) -> int:
@@ -168,7 +175,18 @@ def _store_request(target: DelayTarget, request: DelayedBatches, delay: DelayedB
     value = DelayValue(
         delay.due_ms, request.topic_id, delay.partitions, delay.batch, version, key_bits, fingerprint=fingerprint
     )
-    return StoreDelay(name, value, delay.delay_ms, delay.transaction)
+    return StoreDelay(
+        name, value, delay.delay_ms, None if request.transaction is None else request.transaction.producer
+    )
+
+
+async def _store_in(
+    transaction: ProducerTransaction, shard: CoordinatorShard[DelayStateMachine], request: StoreDelay
+) -> None:
+    """Store a batch of a transaction. A repeat only replaces it, because nothing is sent before the marker."""
+    assert request.producer is not None
+    transaction.check(shard.partition, request.producer)
+    await shard.call(request)
 
 
 async def _store_once(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:

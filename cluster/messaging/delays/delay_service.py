@@ -7,7 +7,7 @@ from typing import NamedTuple
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
-from ottla.cluster.messaging.delays.delay_leader import DelayedBatch, DelayedBatches, DelayLeader
+from ottla.cluster.messaging.delays.delay_leader import DelayedBatch, DelayedBatches, DelayLeader, DelayTransaction
 from ottla.cluster.messaging.delays.delivery_rules import DeliveryRules
 from ottla.cluster.messaging.delays.due_record_sender import DueRecordSender
 from ottla.cluster.messaging.delays.due_time import DueTime
@@ -15,7 +15,6 @@ from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.known_batches import FIND_BATCH, FindBatch, KnownBatches
 from ottla.cluster.messaging.delays.partition_delivery import CONCURRENT_SENDS_MAX, DeliveryContext, log
 from ottla.cluster.messaging.delays.records import DelayTarget
-from ottla.cluster.messaging.delays.requests import DelayTransaction
 from ottla.cluster.messaging.delays.reused_ids import ReusedIds
 from ottla.cluster.messaging.delays.summary import BatchSummary
 from ottla.cluster.messaging.publishing.publish_service import PublishService
@@ -69,7 +68,6 @@ class DelayedRequest(NamedTuple):
     """The topic's number of partitions, or 0 if the client chose this one."""
     due: DueTime
     summary: BatchSummary
-    transaction: DelayTransaction | None = None
 
 
 def _leader_in(image: MetadataImage, target: DelayTarget) -> int | None:
@@ -187,14 +185,24 @@ class DelayService:
         return DELAYS_TOPIC, partition_for(str(target), len(self.own_topic().partitions))
 
     def submit(
-        self, target: DelayTarget, request: DelayedRequest, max_wait_s: float, order: PublishOrder | None
+        self,
+        target: DelayTarget,
+        request: DelayedRequest,
+        max_wait_s: float,
+        order: PublishOrder | None,
+        transaction: DelayTransaction | None = None,
     ) -> Outcome:
         """Begin to store records, as in `PublishService.submit`. Their offset is -1."""
-        destination = _DelayLog(self, target, in_transactions=request.transaction is not None)
+        destination = _DelayLog(self, target, transaction)
         return self._rounds.submit(destination, request, len(request.batch), max_wait_s, order)
 
     async def send(
-        self, target: DelayTarget, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
+        self,
+        target: DelayTarget,
+        requests: Sequence[DelayedRequest],
+        orders: Sequence[int],
+        timeout_s: float,
+        transaction: DelayTransaction | None,
     ) -> CommittedBatches:
         """Send the requests once, as `Destination.attempt` does. Raises PeerGoneError, UnknownTopicError."""
         topic = self._admin.image.topics_by_name.get(target.topic)
@@ -204,16 +212,16 @@ class DelayService:
             self._topic_needed.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
         # The batches of transactions have ids that no client can choose.
-        settled = {} if requests[0].transaction else await self._settle_used_ids(target, requests, orders)
+        settled = {} if transaction else await self._settle_used_ids(target, requests, orders)
         batches = [
-            DelayedBatch(batch, count, due.wall_ms, due.delay_ms, summary, transaction)
-            for index, (batch, count, due, summary, transaction) in enumerate(requests)
+            DelayedBatch(batch, count, due.wall_ms, due.delay_ms, summary)
+            for index, (batch, count, due, summary) in enumerate(requests)
             if index not in settled
         ]
         results: list[int | Refusal] = []
         if batches:
             wait_ms = int(LEADER_SHARE * timeout_s * 1000)
-            sent = DelayedBatches(target.topic, topic.topic_id, target.partition, wait_ms, batches)
+            sent = DelayedBatches(target.topic, topic.topic_id, target.partition, wait_ms, batches, transaction)
             results += (await self._leaders.call_target_once(sent, timeout_s)).results
         for index, result in settled.items():
             if index <= len(results):
@@ -254,8 +262,8 @@ class _DelayLog(NamedTuple):
 
     service: DelayService
     target: DelayTarget
-    in_transactions: bool
-    """Such batches have their own rounds, so that no other waits for the coordinator of a transaction."""
+    transaction: DelayTransaction | None
+    """Each has its own rounds, so that no other batch waits for its coordinator."""
 
     @property
     def name(self) -> str:
@@ -271,4 +279,4 @@ class _DelayLog(NamedTuple):
     async def attempt(
         self, requests: Sequence[DelayedRequest], orders: Sequence[int], timeout_s: float
     ) -> CommittedBatches:
-        return await self.service.send(self.target, requests, orders, timeout_s)
+        return await self.service.send(self.target, requests, orders, timeout_s, self.transaction)

@@ -15,13 +15,6 @@ from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 
 
-class DelayTransaction(NamedTuple):
-    """The transaction of an atomic publish. Its delayed records wait for their time only once it has committed."""
-
-    transactional_id: str
-    producer: ProducerIdAndEpoch
-
-
 class StoreDelay(NamedTuple):
     """Store a request's records until they are due. A repeated request has no effect."""
 
@@ -29,7 +22,8 @@ class StoreDelay(NamedTuple):
     value: DelayValue
     delay_ms: int | None
     """Replaces `value.due_ms` (see `DueTime`)."""
-    transaction: DelayTransaction | None = None
+    producer: ProducerIdAndEpoch | None = None
+    """Of the transaction to which the records belong."""
 
     @property
     def key(self) -> str:
@@ -45,8 +39,7 @@ class StoreDelay(NamedTuple):
             return CoordinatorStep[DelayRecord]().answer(pending_reply, None)
         if self.delay_ms is not None:
             value = msgspec.structs.replace(value, due_ms=now.wall_ms + self.delay_ms)
-        producer = None if self.transaction is None else self.transaction.producer
-        return CoordinatorStep(records=[DelayRecord(name, value)], producer=producer).answer(pending_reply, None)
+        return CoordinatorStep(records=[DelayRecord(name, value)], producer=self.producer).answer(pending_reply, None)
 
 
 class ApplyChange(NamedTuple):

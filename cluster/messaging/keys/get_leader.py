@@ -15,15 +15,18 @@ Where the log of this partition cannot settle the answer, the call fails. It nev
 
 import asyncio
 from functools import partial
+from itertools import accumulate
 from uuid import UUID
 
 import msgspec
 
 from ottla.cluster.errors import OffsetNotAvailableError
+from ottla.cluster.event_loop.fresh_call import FreshCall
+from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.messaging.conditional.grown_topics import describe_growth
 from ottla.cluster.messaging.keys.node_indexes import NodeIndexes
 from ottla.cluster.messaging.keys.partition_index import KeyFound, PartitionIndex
-from ottla.cluster.messaging.log_access.decoding import STEP_RECORDS_MAX, decode_in_time
+from ottla.cluster.messaging.log_access.decoding import QUICK_BYTES, STEP_RECORDS_MAX, decode_in_time
 from ottla.cluster.messaging.log_access.log_continuity import epoch_before
 from ottla.cluster.messaging.reading.cursor import Position, describe_key
 from ottla.cluster.peers.network import TrafficClass
@@ -33,16 +36,19 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.commands import command_line
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import compression_and_count
 from ottla.records.key_partition import partition_for_key
-from ottla.records.record import Record, record_at
+from ottla.records.record import Record, cut_record, decode_records
 from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.log_append import AppendInfo
 
 CONCURRENT_READS = 16
 """A read holds a whole batch while it waits for the disk or for a thread."""
+HEADER_BYTES = 64
+"""The memory of a record's header, without its text."""
 
 
 class KeyMayBeElsewhereError(OttlaError):
@@ -82,7 +88,10 @@ GET_KEY: RpcMethod[GetKey, KeyState] = RpcMethod("GetKey", GetKey, KeyState, Tra
 class GetLeader:
     """Answers Get for the partitions that this node leads."""
 
-    def __init__(self, partitions: ServedPartitions, metadata_view: MetadataView, indexes: NodeIndexes) -> None:
+    def __init__(
+        self, partitions: ServedPartitions, metadata_view: MetadataView, indexes: NodeIndexes, pace: Pace
+    ) -> None:
+        self.confirmations = FreshCall(partitions.confirm_roles, lambda callers: pace.pause_after(callers, 0))
         self._partitions = partitions
         self._metadata_view = metadata_view
         self._indexes = indexes
@@ -93,7 +102,7 @@ class GetLeader:
         index = None
         try:
             async with asyncio.timeout(query.timeout_ms / 1000):
-                await self._partitions.confirm_roles()
+                await self.confirmations.wait_for_run()
                 index = self._index_for(query)
                 return await self._find_state(query, index)
         except TimeoutError:
@@ -151,10 +160,12 @@ class GetLeader:
             if not read.batches:
                 return None
             compression, records = compression_and_count(read.batches)
-            if compression or records > STEP_RECORDS_MAX:
-                return await decode_in_time(partial(record_at, offset), read.batches)
-            # However large the other records are, it only steps over them.
-            return record_at(offset, read.batches)
+            # However large the other records of an uncompressed batch are, this only steps over them.
+            is_quick, cut = not compression and records <= STEP_RECORDS_MAX, partial(cut_record, offset)
+            if (alone := cut(read.batches) if is_quick else await decode_in_time(cut, read.batches)) is None:
+                return None
+            decode = partial(next, decode_records(*alone))
+            return decode() if len(alone[1]) <= QUICK_BYTES else await run_in_cpu_thread(decode)
 
 
 def _state_of(query: GetKey, partition: Partition, found: KeyFound, record: Record | None) -> KeyState:
@@ -162,7 +173,7 @@ def _state_of(query: GetKey, partition: Partition, found: KeyFound, record: Reco
     cursor = min(found.latest.cursors[-1], partition.high_watermark)
     if record is not None and record.value is None:
         record = None
-    is_too_large = record is not None and query.max_bytes is not None and _size_of(record) > query.max_bytes
+    is_too_large = record is not None and query.max_bytes is not None and _exceeds(record, query.max_bytes)
     position = Position(cursor, epoch_before(partition, cursor))
     return KeyState(partition.identity.topic_id, position, None if is_too_large else record, is_too_large)
 
@@ -194,11 +205,12 @@ def _misplaced_error(partition: Partition, record: Record) -> KeyMayBeElsewhereE
         f"{partition.name} has {describe_key(record.key or b'')} at offset {record.offset}, which Publish would put "
         "into another partition, so this key may lie elsewhere, too. Let all writers use Kafka's partitioner (in "
         "librdkafka: partitioner=murmur2_random), and move to a new topic with "
-        f"`{command_line('ottla topics copy {} NEW --by-key', partition.topic)}`; or set `partition`"
+        f"`{command_line('ottla topics copy {} NEW --by-key', partition.topic)}`; or set `partition` to the one that "
+        f"`{command_line('ottla topics trace {} KEY', partition.topic)}` shows"
     )
 
 
-def _size_of(record: Record) -> int:
-    return (
-        len(record.key or b"") + len(record.value or b"") + sum(len(n) + len(v or b"") + 8 for n, v in record.headers)
-    )
+def _exceeds(record: Record, max_bytes: int) -> bool:
+    headers = (HEADER_BYTES + len(name) + len(value or b"") for name, value in record.headers)
+    sizes = accumulate(headers, initial=len(record.key or b"") + len(record.value or b""))
+    return any(size > max_bytes for size in sizes)

@@ -8,7 +8,7 @@ that it is led to. If two keys should ever have one digest, and compaction has p
 other key's, too.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Container, Iterator, Sequence
 from itertools import batched
 from typing import NamedTuple
 
@@ -16,15 +16,17 @@ from ottla.cluster.messaging.keys.key_table import KEY_BYTES, KeyTable
 from ottla.records.batch import BatchHeader
 from ottla.records.key_partition import keys_elsewhere
 from ottla.records.record import keyed_records
-from ottla.records.transactions import Marker
 from ottla.storage.compaction.latest_offsets import digest_of
 from ottla.storage.work_steps import Steps
 
-RECORDS_PER_STEP, KEY_BYTES_PER_STEP = 200, 16 << 10
+RECORDS_PER_PORTION, ENTRIES_PER_STEP = 2000, 200
 TRANSACTION_BYTES = 400
 
 # A number in a table is an offset, followed by these bits.
 _HAS_VALUE, _IS_MISPLACED, _FLAG_BITS = 1, 2, 2
+
+type Entries = Sequence[tuple[bytes, int]]
+"""Digests with their numbers."""
 
 
 class LatestRecord(NamedTuple):
@@ -67,56 +69,57 @@ class KeyIndex:
         """The memory that it takes."""
         return KEY_BYTES * (self._decided.keys + self._open_keys) + TRANSACTION_BYTES * len(self._open)
 
-    def add_records(self, header: BatchHeader, data: bytes) -> Generator[Callable[[], None] | None]:
-        """Add a batch in steps, given its uncompressed records. Raises the errors of `keyed_records`.
+    def decode_entries(self, header: BatchHeader, data: bytes) -> Iterator[Entries]:
+        """Yield the entries of a batch's uncompressed records in portions. Raises the errors of `keyed_records`.
 
-        A function that it yields takes long, and must be run before the next step.
+        It changes nothing, so it may run in a thread.
         """
-        table = self._decided
-        if header.is_transactional and header.records_count:
-            transaction = self._open.setdefault(header.producer_id, _OpenTransaction(header.base_offset))
-            transaction.end_offset, table = header.next_offset, transaction.table
-        for portion in batched(keyed_records(header, data), RECORDS_PER_STEP, strict=False):
+        for portion in batched(keyed_records(header, data), RECORDS_PER_PORTION, strict=False):
             records = [(key, offset << _FLAG_BITS | live) for offset, key, live, _, _ in portion if key is not None]
-            if elsewhere := (yield from self._keys_elsewhere([key for key, number in records if number & _HAS_VALUE])):
+            live_keys = (key for key, number in records if number & _HAS_VALUE)
+            if self._partitions > 1 and (elsewhere := keys_elsewhere(live_keys, self._partition, self._partitions)):
                 records = [(key, n | _IS_MISPLACED if key in elsewhere and n & _HAS_VALUE else n) for key, n in records]
-            keys_before = table.keys
-            table.raise_to([(digest_of(key), number) for key, number in records])
-            if table is not self._decided:
-                self._open_keys += table.keys - keys_before
-            elif elsewhere:
-                self._misplaced = digest_of(min(elsewhere))
-            yield None
+            yield [(digest_of(key), number) for key, number in records]
 
-    def _keys_elsewhere(self, keys: list[bytes]) -> Generator[Callable[[], None], None, set[bytes]]:
-        elsewhere: set[bytes] = set()
+    def add_entries(self, header: BatchHeader, entries: Entries) -> Steps[None]:
+        """Add a portion of a batch."""
+        transaction = None
+        if header.is_transactional:
+            transaction = self._open.setdefault(header.producer_id, _OpenTransaction(header.base_offset))
+            transaction.end_offset = header.next_offset
+        for step in batched(entries, ENTRIES_PER_STEP, strict=False):
+            if transaction is None:
+                self._add_decided(step)
+            else:
+                self._open_keys -= transaction.table.keys
+                transaction.table.raise_to(step)
+                self._open_keys += transaction.table.keys
+            yield
 
-        def find() -> None:
-            elsewhere.update(keys_elsewhere(keys, self._partition, self._partitions))
+    def _add_decided(self, entries: Entries) -> None:
+        self._decided.raise_to(entries)
+        self._misplaced = next((digest for digest, number in entries if number & _IS_MISPLACED), self._misplaced)
 
-        if self._partitions > 1 and sum(map(len, keys)) > KEY_BYTES_PER_STEP:
-            yield find
-        elif self._partitions > 1:
-            find()
-        return elsewhere
+    def open_besides(self, producer_ids: Container[int]) -> list[tuple[int, int]]:
+        """Return the producer id and the first offset of each open transaction of another producer."""
+        return [(producer, each.first_offset) for producer, each in self._open.items() if producer not in producer_ids]
 
-    def end_transaction(self, marker: Marker) -> Steps[None]:
-        """Add a transaction marker."""
-        if (transaction := self._open.pop(marker.producer.producer_id, None)) is None:
+    def end_transaction(self, producer_id: int, *, commit: bool) -> Steps[None]:
+        """Add a transaction's marker."""
+        if (transaction := self._open.pop(producer_id, None)) is None:
             return
         self._open_keys -= transaction.table.keys
-        if not marker.commit:
+        if not commit:
             self._aborted_end = max(self._aborted_end, transaction.end_offset)
             return
         for portion in transaction.table.portions():
-            self._decided.raise_to(portion)
-            self._misplaced = next((digest for digest, number in portion if number & _IS_MISPLACED), self._misplaced)
+            self._add_decided(portion)
             yield
 
     def find_latest(self, digest: bytes, end_offset: int) -> LatestRecord | None:
         """Return a key's state as of `end_offset` or later; None while a transaction from before that has written it.
 
-        Later transactions are not waited for, or a key that is always in one could never be read.
+        Later transactions are not waited for, because a key may always be in one.
         """
         assert end_offset <= self.next_offset, "the index is behind"
         number = self._decided.get(digest)

@@ -11,8 +11,8 @@ from ottla.errors import ErrorCode, OttlaError
 
 log = get_logger("keys")
 
-REFUSED_S = 60.0
-"""An index that has not fitted is not built again for this long."""
+IN_USE_S = REFUSED_S = 60.0
+"""An index is in use for this long after a lookup. One that has not fitted is not built again for as long."""
 
 
 class KeyIndexFullError(OttlaError):
@@ -22,7 +22,10 @@ class KeyIndexFullError(OttlaError):
 
 
 class NodeIndexes:
-    """Begins an index at its first use. If they do not fit, the newest goes, so that no caller evicts those in use."""
+    """Begins an index at its first use. If they do not fit, those go that are not in use.
+
+    Then the newest goes. Otherwise a partition that is too large would evict all others before it is refused.
+    """
 
     def __init__(self, node_id: int, share_bytes: int) -> None:
         self._node_id = node_id
@@ -66,6 +69,10 @@ class NodeIndexes:
     def _resize(self, growth_bytes: int) -> None:
         self.used_bytes += growth_bytes
         while growth_bytes > 0 and self.used_bytes > self._share_bytes:
+            idlest = max(self._indexes.values(), key=lambda index: (not index.is_current, index.idle_s))
+            if not idlest.is_current or idlest.idle_s > IN_USE_S:
+                self._indexes.pop(idlest.partition.identity).close()
+                continue
             identity, index = self._indexes.popitem()
             log.warning("no memory for the index of keys", partition=index.partition.name, share=self._share_bytes)
             self._refused.add(identity)

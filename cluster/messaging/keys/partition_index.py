@@ -8,7 +8,7 @@ has that one. If it purges a tombstone or a marker that the index has not seen, 
 """
 
 import asyncio
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -16,7 +16,7 @@ from typing import NamedTuple
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.messaging.keys.key_index import KeyIndex, LatestRecord
-from ottla.cluster.messaging.log_access.decoding import decode_in_time
+from ottla.cluster.messaging.log_access.decoding import QUICK_BYTES, decode_in_time
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.remote_part import has_remote_part
 from ottla.common.concurrency import wait_for_event
@@ -29,6 +29,7 @@ from ottla.records.transactions import marker_at
 from ottla.storage.compaction.latest_offsets import digest_of
 from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import OffsetOutOfRangeError
+from ottla.storage.work_steps import Steps
 
 READ_BYTES = 256 << 10
 FOLLOW_S = 5.0
@@ -85,6 +86,11 @@ class PartitionIndex:
         return self._why_closed is None and partition.log is self._log and partition.leader_epoch == self._leader_epoch
 
     @property
+    def idle_s(self) -> float:
+        """The time since the last lookup."""
+        return self._loop.time() - self._used_s
+
+    @property
     def why_waiting(self) -> str:
         """Why a lookup has no answer yet."""
         read, end = self._index.next_offset, self._log.log_end_offset
@@ -116,7 +122,7 @@ class PartitionIndex:
         """Answer lookups until the index is closed, is idle, or its leader epoch ends."""
         self.partition.on_append.add(self._wake_for_lookups)
         try:
-            while self.is_current and self._loop.time() < self._used_s + IDLE_S:
+            while self.is_current and self.idle_s < IDLE_S:
                 self._is_needed.clear()
                 try:
                     await self._catch_up(YieldBudget())
@@ -149,6 +155,8 @@ class PartitionIndex:
 
     async def _catch_up(self, yield_budget: YieldBudget) -> None:
         while True:
+            if self._index.next_offset >= self._log.log_end_offset:
+                await self._end_unmarked(yield_budget)
             await self._answer_lookups(yield_budget)
             await self._forget_removed(yield_budget)
             if self._index.next_offset >= self._log.log_end_offset:
@@ -179,14 +187,27 @@ class PartitionIndex:
 
     async def _add_batch(self, header: BatchHeader, batch: memoryview, yield_budget: YieldBudget) -> None:
         if (marker := marker_at(batch, 0, header)) is not None:
-            await self._run(self._index.end_transaction(marker), yield_budget)
+            await self._run(self._index.end_transaction(header.producer_id, commit=marker.commit), yield_budget)
         elif not header.is_control:
             try:
                 unpack = partial(unpacked, header)
                 data = await decode_in_time(unpack, batch) if header.compression else unpack(batch)
-                await self._run(self._index.add_records(header, data), yield_budget)
+                decode = partial(next, self._index.decode_entries(header, data), None)
+                while (
+                    entries := decode() if len(data) <= QUICK_BYTES else await run_in_cpu_thread(decode)
+                ) is not None:
+                    await self._run(self._index.add_entries(header, entries), yield_budget)
             except UNREADABLE:
                 self._index.unreadable_offset = header.last_offset
+
+    async def _end_unmarked(self, yield_budget: YieldBudget) -> None:
+        """End the transactions whose markers the log has lost, as readers do. The index must be at the log's end."""
+        log = self._log
+        for producer_id, first_offset in self._index.open_besides(log.open_transactions):
+            first = max(first_offset, log.local_start_offset)
+            aborted = await read_without_blocking(partial(log.aborted_transactions, first, first + 1))
+            commit = all(each.producer_id != producer_id for each in aborted)
+            await self._run(self._index.end_transaction(producer_id, commit=commit), yield_budget)
 
     async def _answer_lookups(self, yield_budget: YieldBudget) -> None:
         index, log = self._index, self._log
@@ -209,14 +230,14 @@ class PartitionIndex:
             await self._run(self._index.forget_removed(*removed), yield_budget)
         self._forgot_s = self._loop.time()
 
-    async def _run[T](self, steps: Generator[Callable[[], None] | None, None, T], yield_budget: YieldBudget) -> T:
+    async def _run[T](self, steps: Steps[T], yield_budget: YieldBudget) -> T:
         """Run the steps of a change to the index, and count its memory after each."""
         while True:
             self._require_current()
             try:
-                job = next(steps)
+                next(steps)
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
             finally:
                 self._resize(EMPTY_BYTES + self._index.size_bytes)
-            await (yield_budget.pause() if job is None else run_in_cpu_thread(job))
+            await yield_budget.pause()

@@ -9,6 +9,8 @@ from ottla.records.compression import MAGIC_BYTES, Compression, unpacks_to_more
 
 STEP_RECORDS_MAX, STEP_BYTES_MAX = 2000, 128 << 10
 """More than this is decoded in a thread."""
+QUICK_BYTES = 32 << 10
+"""Uncompressed records of this size take at most some milliseconds, even if they consist of empty headers."""
 
 
 async def decode_in_time[T](decode: Callable[[Buffer], T], batches: Buffer) -> T:

@@ -50,7 +50,8 @@ class TopicRecreatedError(DiscontinuityError):
 
     def __init__(self, topic: str) -> None:
         super().__init__(
-            f"the topic {topic} was deleted and created again, or the cursor is from another topic: {START_AGAIN}"
+            f"the topic {topic} was deleted and created again, or the cursor is from another topic: call Get on this "
+            f"topic, or {START_AGAIN}"
         )
 
 

@@ -80,9 +80,9 @@ def describe_key(key: bytes) -> str:
 
 def _not_covered(needed: str) -> InvalidRequestError:
     return InvalidRequestError(
-        f"this request needs {needed}, but the cursor is from a Read that was limited to some keys: read again "
-        f"without the cursor, either with all keys that you need in `keys` or `key_texts` (up to {KEYS_MAX}), "
-        "or without any"
+        f"this request needs {needed}, but the cursor is from a Get or a Read of other keys: call Get for a single "
+        "key, or Read without the cursor, either with all keys that you need in `keys` or `key_texts` "
+        f"(up to {KEYS_MAX}), or without any"
     )
 
 

@@ -44,7 +44,7 @@ class Change:
         deliver_at: datetime | None = None,
         delay: Duration | None = None,
     ) -> Self:
-        """Add a record, and return this change. It can have up to 1,000.
+        """Add a record, and return this change. It can have up to 999.
 
         Args:
             topic: The name of the topic.

@@ -61,7 +61,10 @@ async def test_a_record_is_found_in_a_large_batch_and_is_shown_only_once_it_is_c
         keys = list(islice(keys_in(0, 2), 3000))
         await put(cluster, "uncommitted", "old", partition=0)
         assert await value_of(cluster, "uncommitted", partition=0) == "old"
+        replica(cluster).hold_commits()
         produce(cluster, batch_of(cluster, *keys, "uncommitted", compression=compression))
+        assert "its record is not committed yet" in await get(cluster, "uncommitted", timeout=1, partition=0)
+        replica(cluster).release_commits()
         answer = await get(cluster, "uncommitted", LEADER, partition=0)
         assert replica(cluster).high_watermark > answer.record.offset == 3001
         assert (await get(cluster, keys[1500], partition=0)).record.offset == 1501
@@ -83,6 +86,44 @@ async def test_only_the_key_of_an_open_transaction_waits_and_its_cursor_passes_t
             await producer.end(commit=commit)
         assert waiting.result().record.value_text == ("in the transaction" if commit else "before")
         assert (await book(cluster, waiting.result().cursor, "next", "k")).startswith("offset")
+
+
+async def test_a_key_that_is_always_in_some_transaction_can_be_read():
+    async with transaction_cluster() as cluster:
+        first, second = [await RawProducer(cluster, True, name).init() for name in "ab"]
+        await first.send("first")
+        async with asyncio.TaskGroup() as tasks:
+            waiting = tasks.create_task(value_of(cluster, "k", partition=0))
+            await asyncio.sleep(1.5)
+            await second.send("second")
+            await asyncio.sleep(1.5)
+            await first.end(commit=True)
+        assert waiting.result() == "first"
+
+
+async def test_callers_that_give_up_do_not_end_the_confirmation_that_others_wait_for():
+    async with running() as cluster:
+        await put(cluster, KEY, "value")
+        confirmations = cluster.broker(LEADER).messaging.get_leader.confirmations
+        with patch.object(confirmations, "_operation", lambda: asyncio.sleep(0.3)):
+            async with asyncio.TaskGroup() as tasks:
+                for _ in range(10):
+                    tasks.create_task(get(cluster, KEY, timeout=0.3))
+                    patient = tasks.create_task(value_of(cluster, KEY, timeout=1))
+                    await asyncio.sleep(0.1)
+        assert patient.result() == "value"
+
+
+@pytest.mark.parametrize("commit", [True, False])
+async def test_after_the_loss_of_a_marker_get_agrees_with_readers(commit):
+    async with transaction_cluster() as cluster:
+        await cluster.write("before")
+        producer = await RawProducer(cluster, is_v2=True).init()
+        await producer.send("in the transaction")
+        await producer.end(commit=commit)
+        await cluster.until_stable()
+        with patch.object(partition_index, "marker_at", return_value=None):
+            assert await value_of(cluster, "k", partition=0) == cluster.values()[-1]
 
 
 async def test_a_paused_leader_never_answers_from_its_old_log():
@@ -193,7 +234,7 @@ async def test_a_collision_of_hashes_gives_no_wrong_answer(monkeypatch):
             assert "has the same hash" in await value_of(cluster, KEY)
 
 
-async def test_only_a_partition_in_use_has_an_index_and_the_newest_gives_way():
+async def test_only_a_partition_in_use_has_an_index_and_the_newest_gives_way_unless_another_is_idle():
     async with running() as cluster:
         await cluster.admin.create_topic("large", assignments=[[LEADER]])
         records = [{"key_text": str(number), "value": b"1"} for number in range(2000)]
@@ -205,9 +246,7 @@ async def test_only_a_partition_in_use_has_an_index_and_the_newest_gives_way():
         status = await value_of(cluster, "7", topic="large")
         assert status.startswith("FAILED_PRECONDITION: the index of the keys of large-0 does not fit")
         assert used_bytes(cluster) == partition_index.EMPTY_BYTES + KEY_BYTES
-        with patch.object(partition_index, "IDLE_S", node_indexes.REFUSED_S):
-            await until(lambda: not used_bytes(cluster), 2 * node_indexes.REFUSED_S, "the end of the idle index")
-        await asyncio.sleep(1)
+        await asyncio.sleep(node_indexes.IN_USE_S + 1)
         assert await value_of(cluster, "7", topic="large") == "1"
 
 

@@ -8,6 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from ottla.cluster.messaging.delays.state_machine import KNOWN_MS
+from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
@@ -86,11 +87,36 @@ async def test_changes_of_different_keys_never_abort_each_other_and_conflicts_us
         requests = [change(key, cursor, key) for key, cursor in zip(keys, cursors, strict=True)]
         answers = await asyncio.gather(*(send(cluster, request, 1 + n % 3) for n, request in enumerate(requests)))
         assert not [answer for answer in answers if isinstance(answer, str)]
+        await cluster.until_stable()
         producers = cluster.replica().log.state.producers.count
         for number in range(30):
             assert (await send(cluster, change(f"late {number}", cursors[0]))).startswith("ABORTED")
         assert cluster.replica().log.state.producers.count == producers
         assert len(await all_jobs(cluster)) == 2 * len(keys)
+
+
+async def test_a_timer_whose_transaction_cannot_be_verified_holds_up_no_other():
+    async with shop() as cluster:
+        service, stuck = cluster.leader(DELAYS_TOPIC).transactions.service, asyncio.Event()
+        verify, requests = (
+            service._verify,
+            [change(key, await cursor_of(cluster, key), key) for key in (KEY, NEIGHBOUR)],
+        )
+
+        async def verify_others(transactional_id, verify_only, producer, partitions):
+            if partitions[0][0] == DELAYS_TOPIC and not first:
+                first.append(transactional_id)
+                stuck.set()
+            if partitions[0][0] == DELAYS_TOPIC and transactional_id in first:
+                raise PeerGoneError("its coordinator is down")
+            return await verify(transactional_id, verify_only, producer, partitions)
+
+        first = []
+        with patch.object(service, "_verify", verify_others):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(send(cluster, requests[0], timeout=3))
+                await stuck.wait()
+                assert not isinstance(await send(cluster, requests[1], timeout=3), str)
 
 
 async def test_other_records_of_the_same_partition_have_no_condition_and_each_timer_has_its_own_time():
@@ -215,12 +241,18 @@ async def test_a_wrong_request_is_refused_before_it_begins_a_transaction():
             (lambda sent: sent.ClearField("request_id"), "the request has no id"),
             (lambda sent: sent.ClearField("cursor"), "the request has no cursor"),
             (lambda sent: sent.publish.MergeFrom(pb.PublishRequest(delay_ms=1)), "cannot be delayed"),
-            (lambda sent: sent.publish.MergeFrom(pb.PublishRequest(request_id="a")), "publish has a request id"),
+            (
+                lambda sent: sent.publish.MergeFrom(pb.PublishRequest(request_id="a")),
+                "publish has a request id: move it",
+            ),
             (lambda sent: sent.others[1].MergeFrom(pb.PublishRequest(request_id="a")), "others[1] has a request id"),
             (lambda sent: sent.others[1].MergeFrom(pb.PublishRequest(topic="none")), "there is no topic 'none'"),
             (lambda sent: sent.others[1].MergeFrom(pb.PublishRequest(delay_ms=-1)), "delay_ms is -1"),
             (lambda sent: sent.publish.records.add(key_text=NEIGHBOUR), "this request needs the key"),
-            (lambda sent: sent.publish.MergeFrom(pb.PublishRequest(partition=1)), "the cursor has no position"),
+            (
+                lambda sent: sent.publish.MergeFrom(pb.PublishRequest(partition=1)),
+                "use the partition that Get has returned",
+            ),
             (lambda sent: sent.others.extend([sent.others[0]] * 998), "has 1000 others"),
         ):
             spoil(request := change("a", cursor))

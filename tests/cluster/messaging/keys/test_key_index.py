@@ -11,12 +11,11 @@ from ottla.cluster.messaging.keys.key_table import KEY_BYTES, KeyTable
 from ottla.records.batch import parse_header
 from ottla.records.compression import Compression
 from ottla.records.key_partition import keys_elsewhere, partition_for_key
-from ottla.records.record import BatchBuilder, decode_batch, record_at, unpacked
-from ottla.records.transactions import Marker, ProducerIdAndEpoch
+from ottla.records.record import BatchBuilder, cut_record, decode_batch, decode_records, unpacked
 from ottla.storage.compaction.latest_offsets import digest_of
 from ottla.storage.work_steps import run_steps
 
-KEYS = [b"", b"a", b"b", b"c", b"d" * 20_000]
+KEYS = [b"", b"a", b"b", b"c", b"longer"]
 PLAIN = -1
 records = st.lists(st.tuples(st.sampled_from([*KEYS, None]), st.sampled_from([b"value", None])), min_size=1, max_size=4)
 steps = st.tuples(st.sampled_from([PLAIN, 1, 2]), records) | st.tuples(st.sampled_from([1, 2]), st.booleans())
@@ -32,13 +31,13 @@ def batch_of(pairs, offset=0, producer=PLAIN, **options):
 def add(index, pairs, producer=PLAIN):
     batch = batch_of(pairs, index.next_offset, producer)
     header = parse_header(batch)
-    for job in filter(None, index.add_records(header, unpacked(header, batch))):
-        job()
+    for entries in index.decode_entries(header, unpacked(header, batch)):
+        run_steps(index.add_entries(header, entries))
     index.next_offset = header.next_offset
 
 
 def end(index, producer, commit):
-    run_steps(index.end_transaction(Marker(ProducerIdAndEpoch(producer, 0), commit, 0)))
+    run_steps(index.end_transaction(producer, commit=commit))
     index.next_offset += 1
 
 
@@ -96,4 +95,5 @@ def test_keys_are_placed_together_as_they_are_alone(keys, partitions):
 @given(records, st.sampled_from([Compression.NONE, Compression.GZIP]))
 def test_one_record_of_a_batch_is_decoded_as_with_the_others(pairs, compression):
     batch = batch_of(pairs, 10, compression=compression)
-    assert [record_at(offset, batch) for offset in range(9, 11 + len(pairs))] == [None, *decode_batch(batch), None]
+    cut = [cut_record(offset, batch) for offset in range(9, 11 + len(pairs))]
+    assert [alone and next(decode_records(*alone)) for alone in cut] == [None, *decode_batch(batch), None]

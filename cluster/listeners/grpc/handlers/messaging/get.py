@@ -1,5 +1,6 @@
 """Get over gRPC and HTTP."""
 
+from functools import partial
 from time import perf_counter_ns
 
 from ottla.cluster.counters import RequestDurations, TrafficCounters
@@ -7,8 +8,11 @@ from ottla.cluster.listeners.grpc.handlers import packing, plain_records
 from ottla.cluster.listeners.grpc.handlers.messaging.publish import GrpcPublish, max_wait_of
 from ottla.cluster.messaging.keys.get_service import GetService
 from ottla.cluster.security.caller import Caller
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
+
+HEADERS_PER_STEP = 2000
 
 
 class GrpcGet:
@@ -34,7 +38,11 @@ class GrpcGet:
         record, partition, cursor = await self._service.get(caller, request.topic, key, chosen, max_wait_s)
         response = pb.GetResponse(partition=partition, cursor=cursor)
         if record is not None:
-            plain_records.put(response.record, record, text=request.text)
+            put = partial(plain_records.put, response.record, record, text=request.text)
+            if len(record.headers) > HEADERS_PER_STEP:
+                await run_in_cpu_thread(put)
+            else:
+                put()
             counters = self._traffic.served(request.topic)
             counters.records_out += 1
             counters.bytes_out += response.record.ByteSize()

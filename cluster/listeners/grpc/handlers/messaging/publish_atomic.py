@@ -89,11 +89,11 @@ class GrpcPublishAtomic:
         """
         require_level(self._metadata_view.current_image().metadata_level, "PublishAtomicConditional")
         condition = condition_of(request)
+        _check(request.publish, "publish")
         if not request.request_id:
             raise InvalidRequestError("the request has no id, so a retry would conflict with itself: use a new UUID")
         if len(request.others) >= PUBLISHES_MAX:
             raise InvalidRequestError(f"the request has {len(request.others)} others: send at most {PUBLISHES_MAX - 1}")
-        _check(request.publish, "publish")
         for number, publish in enumerate(request.others):
             _check(publish, f"others[{number}]")
         # The digest leaves it out, because a repeat may have a newer one.
@@ -152,7 +152,7 @@ def _check(publish: pb.PublishRequest, name: str) -> None:
     """Raise InvalidRequestError for a publish that is wrong whatever its topic is."""
     check_publish(publish)
     if publish.request_id:
-        raise InvalidRequestError(f"{name} has a request id: set it for the whole request instead")
+        raise InvalidRequestError(f"{name} has a request id: move it to the whole request")
 
 
 def _packed(
