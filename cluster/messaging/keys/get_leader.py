@@ -14,6 +14,7 @@ Where the log of this partition cannot settle the answer, the call fails. It nev
 """
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from itertools import accumulate
 from uuid import UUID
@@ -164,7 +165,7 @@ class GetLeader:
             is_quick, cut = not compression and records <= STEP_RECORDS_MAX, partial(cut_record, offset)
             if (alone := cut(read.batches) if is_quick else await decode_in_time(cut, read.batches)) is None:
                 return None
-            decode = partial(next, decode_records(*alone))
+            decode: Callable[[], Record] = partial(next, decode_records(*alone))
             return decode() if len(alone[1]) <= QUICK_BYTES else await run_in_cpu_thread(decode)
 
 
