@@ -255,7 +255,8 @@ def nack_jobs(api, name, values, exceptions=("Failure",), **how):
 def test_retries_need_neither_dead_letters_nor_other_rights_and_keep_their_reasons(api, tab):
     nack_jobs(api, "pulled", [b"1", b"2"], ["bank.Timeout", "db.Timeout"], delayMs=3_600_000)
     user = add_user(api, "retrier", allowing_acls("User:retrier", ["read", "write"], TOPIC, "pulled.pulled.retry-log"))
-    for client in (api, user):
+    reader = add_user(api, "watcher", allowing_acls("User:watcher", ["read"], TOPIC, "pulled.pulled.retry-log"))
+    for client in (api, reader, user):
         page = visit(tab, client, "/retries")
         expect(rows(page, "Groups with retries").filter(has_text="pulled")).to_contain_text("bank.Timeout (1)")
     page.get_by_role("link", name="pulled").click()
@@ -357,3 +358,4 @@ def test_the_load_is_offered_only_with_the_rights_on_its_topic(api, tab):
         admin.create_acls(allowing_acls("User:breaker", ["write", "create"], TOPIC, "ottla-lab"))
     click(visit(tab, user, "/lab"), "Start the load")
     expect(page.locator(".lab-load")).to_contain_text("0 failed")
+    expect(visit(tab, user, "/topics/ottla-lab").locator(".readers")).to_contain_text("No group that you may describe")

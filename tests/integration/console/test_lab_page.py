@@ -119,7 +119,8 @@ def test_the_loss_of_the_majority_is_an_outage_until_service_resumes(lab: LocalC
             lab.resume(node_id)
     expect(newest).to_contain_text(re.compile(r"Node \d[\d.]+\ss"))
     outage = ask_api(leader, "/failovers")["outages"][0]
-    assert before_ms - 2000 < outage["began_ms"] < paused_ms + 100 < resumed_ms <= outage["ended_ms"] + 100
+    # The leader renews its own lease until it notices the silence.
+    assert before_ms - 2000 < outage["began_ms"] < paused_ms + 2000 < resumed_ms <= outage["ended_ms"] + 100
     tab.check_page()
 
 

@@ -58,7 +58,8 @@ function History({ topic }) {
 }
 
 function Readers({ topic, groups, unknown }) {
-  const empty = html`<${Empty} title="No group has offsets in this topic." unknown=${unknown} command=${commandLine("ottla consume {} --group my-group", topic)} />`;
+  const maySeeAll = useRights({ group: "*" })("DescribeGroups") !== false;
+  const empty = html`<${Empty} title="No group ${maySeeAll ? "" : "that you may describe "}has offsets in this topic." unknown=${unknown} command=${commandLine("ottla consume {} --group my-group", topic)} />`;
   return html`<${Card} title="Groups that read it" flush>
     <div class="readers">
       <${Table} label="Groups" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-lag" sortParameter="groups" empty=${empty} />
