@@ -142,7 +142,8 @@ def test_the_right_to_read_records_allows_no_change(admin: OperationsClient) -> 
     assert {key for key in ROUTES if not key.startswith("GET")} == {*answers, LOGIN}
     assert statuses_except(403, answers) == {"DELETE /session": 200}
     calls = {key: each for key, each in ask_pages_and_calls(admin, reader, NAMES).items() if key in METHODS}
-    assert statuses_except(403, calls) == {"ListScheduled": 200, "CountScheduled": 200}
+    # `Get` only reads. It is allowed, and then refuses the sample request.
+    assert statuses_except(403, calls) == {"ListScheduled": 200, "CountScheduled": 200, "Get": 400}
 
 
 @pytest.mark.parametrize(
