@@ -82,9 +82,12 @@ def main() -> None:
     parser.add_argument("--out", type=Path, default=TARGET)
     options = parser.parse_args()
     for name in options.names or REPORTS:
-        with tempfile.TemporaryDirectory(prefix="ottla-report-") as folder:
-            REPORTS[name](Path(folder))
-            shutil.copy(Path(folder, "report", PAGE), options.out / f"{name}.html")
+        # The folder of a test that does not pass stays, for its report and logs.
+        folder = Path(tempfile.mkdtemp(prefix="ottla-report-"))
+        sys.stdout.write(f"{name} runs in {folder}\n")
+        REPORTS[name](folder)
+        shutil.copy(folder / "report" / PAGE, options.out / f"{name}.html")
+        shutil.rmtree(folder)
 
 
 if __name__ == "__main__":
