@@ -113,6 +113,10 @@ class EarliestClock(LoopClock):
         """Return the earliest time that it may be, in ms since the epoch."""
         return self._clock.earliest_ms()
 
+    def uncertain_ms(self) -> int:
+        """Return how much later it may be."""
+        return self._clock.wall_ms() - self._clock.earliest_ms()
+
     @property
     def may_delete(self) -> bool:
         """Whether records may be deleted because of their age."""

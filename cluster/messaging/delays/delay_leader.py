@@ -9,6 +9,7 @@ from uuid import UUID
 
 import msgspec
 
+from ottla.cluster.clocks.cluster_clock import EarliestClock
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
@@ -23,7 +24,6 @@ from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriabl
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.transactions.service import TransactionService
 from ottla.common import formats
-from ottla.common.clock import Clock
 from ottla.common.rounds import yield_to_loop
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
@@ -92,19 +92,20 @@ class DelayLeader:
         self,
         replicas: Replicas,
         served: ServablePartitions,
-        clock: Clock,
+        clock: EarliestClock,
         metadata: Metadata,
         transactions: TransactionService,
     ) -> None:
         self._transactions = transactions
         self._metadata = metadata
+        self._clock = clock
         self.alarm = asyncio.Event()
         """Set when a record may be due earlier than previously known."""
         self.runtime = CoordinatorRuntime[DelayStateMachine](DELAYS_TOPIC, self, replicas, served, clock)
 
     def new_machine(self) -> DelayStateMachine:
         """Return an empty state machine for one partition."""
-        return DelayStateMachine(self.alarm)
+        return DelayStateMachine(self.alarm, self._clock.uncertain_ms)
 
     async def handle_rpc(self, request: DelayedBatches) -> CommittedBatches:
         """Store the batches. Offsets are -1, because stored records do not have one in their topic yet."""

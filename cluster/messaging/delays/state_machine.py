@@ -7,7 +7,7 @@ topic: each batch carries its request id, which the topic's own log recognizes
 
 import sys
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum, auto
 from functools import partial
 from typing import Protocol
@@ -107,7 +107,9 @@ class PendingDelivery(msgspec.Struct, gc=False, eq=False):
 class DelayStateMachine:
     """The state machine of one partition."""
 
-    def __init__(self, alarm: DeliveryTimer) -> None:
+    def __init__(self, alarm: DeliveryTimer, uncertain_ms: Callable[[], int] = lambda: 0) -> None:
+        """`uncertain_ms` returns how much later than `Timestamps.wall_ms` it may be, while the nodes' clocks differ."""
+        self._uncertain_ms = uncertain_ms
         self.waiting: dict[str, PendingDelivery] = {}
         self.topics: dict[UUID, TopicDelays] = {}
         self.receipts = Receipts()
@@ -215,7 +217,7 @@ class DelayStateMachine:
 
     def loaded(self, now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Start delivering. Earlier batches may have been sent by the previous coordinator."""
-        self._inherited_until_ms = now.wall_ms + SKEW_MAX_MS
+        self._inherited_until_ms = now.wall_ms + self._uncertain_ms() + SKEW_MAX_MS
         self._stage_of_new = Stage.STORED
         self._alarm.set()
         return CoordinatorStep()

@@ -51,9 +51,9 @@ class Log:
         for step in FinishDelay(str(WHERE), list(names)).steps(self.machine, NOW):
             self.keep(step)
 
-    def again(self, wall_ms: int = NOW.wall_ms) -> DelayStateMachine:
+    def again(self, wall_ms: int = NOW.wall_ms, uncertain_ms: int = 0) -> DelayStateMachine:
         """Replay the log after a failover."""
-        machine = DelayStateMachine(Alarm())
+        machine = DelayStateMachine(Alarm(), lambda: uncertain_ms)
         for offset, record in enumerate(self.records):
             machine.next_at(offset)
             machine.read(*record.encoded(), NOW)
@@ -65,6 +65,14 @@ class Log:
 def due(machine: DelayStateMachine, wall_ms: int) -> list[int]:
     """The requests that are due."""
     return [DelayKey.parse(each.name).request for each in machine.due(wall_ms, MOST)]
+
+
+def test_while_clocks_differ_a_batch_may_have_been_sent_by_the_latest_of_them() -> None:
+    log, day_ms = Log(), 86_400_000
+    log.take(1, NOW.wall_ms + day_ms)
+    for uncertain_ms in (0, day_ms):
+        machine = log.again(uncertain_ms=uncertain_ms)
+        assert machine.may_be_sent(*machine.waiting.values()) == bool(uncertain_ms)
 
 
 def test_due_batches_are_ordered_by_time_then_arrival() -> None:
