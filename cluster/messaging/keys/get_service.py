@@ -68,10 +68,8 @@ class GetService:
             raise OffsetNotAvailableError(f"the key's state is not known {error}") from None
 
     async def _attempt(self, caller: Caller, topic: str, key: bytes, chosen: int | None, timeout_s: float) -> KeyAnswer:
-        began_ms, count = (
-            self._clock.wall_ms(),
-            len((await self._metadata_view.find_topic(topic, chosen or 0)).partitions),
-        )
+        began_ms = self._clock.wall_ms()
+        count = len((await self._metadata_view.find_topic(topic, chosen or 0)).partitions)
         require_level(self._metadata_view.image.metadata_level, "Get")
         partition = partition_for_key(key, count) if chosen is None else chosen
         if not 0 <= partition < count:

@@ -132,6 +132,16 @@ async def test_other_records_of_the_same_partition_have_no_condition_and_each_ti
         assert list((await cluster.read(JOBS)).values()) == ["job a", "overdue", "sooner", "timer a"]
 
 
+async def test_while_clocks_differ_a_timer_gets_no_timestamp_that_its_topic_will_refuse():
+    async with shop() as cluster:
+        request, clock, day_ms = change("a", await cursor_of(cluster)), cluster.node(3).broker.clock, 86_400_000
+        for publish in (request.publish, request.others[0]):
+            publish.records[0].timestamp_ms = cluster.wall_ms()
+        with patch.multiple(clock, wall_ms=lambda: cluster.wall_ms() + day_ms, earliest_ms=cluster.wall_ms):
+            assert not isinstance(await send(cluster, request), str)
+        assert await all_jobs(cluster) == ["job a", "timer a"]
+
+
 async def test_a_writer_that_dies_holds_up_only_its_own_key_and_for_less_than_fifteen_seconds():
     async with shop() as cluster:
         node, loop = next(n for n in cluster.ids if n != cluster.leader(TOPIC).node_id), asyncio.get_running_loop()

@@ -1,7 +1,7 @@
 """PublishAtomic and PublishAtomicConditional over gRPC and HTTP: checks a request, and encodes its batches."""
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import islice
 from time import perf_counter_ns
@@ -9,6 +9,7 @@ from uuid import uuid4
 
 from google.protobuf.message import Message
 
+from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.limits.request_bounds import ENTRIES_MAX
@@ -34,7 +35,6 @@ from ottla.cluster.messaging.delays.state_machine import KNOWN_MS
 from ottla.cluster.messaging.log_access.dependencies import NotServingError
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
-from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -50,7 +50,7 @@ class GrpcPublishAtomic:
     def __init__(
         self,
         service: AtomicPublishService,
-        clock: Clock,
+        clock: ClusterClock,
         requests: RequestDurations,
         lease: BrokerLease,
         metadata_view: MetadataView,
@@ -130,7 +130,8 @@ class GrpcPublishAtomic:
 
         async def pack(counts: tuple[int, ...]) -> list[AtomicBatch]:
             if counts not in packed:
-                encode = partial(_packed, caller, request_id, self._clock.wall_ms(), publishes, counts, condition)
+                new_packer = partial(PublishPacker, caller, request_id, self._clock.wall_ms())
+                encode = partial(_packed, new_packer, self._clock.earliest_ms(), publishes, counts, condition)
                 packed[counts] = await run_in_cpu_thread(encode) if uses_thread else encode()
             return [_atomic_batch(part) for part in packed[counts]]
 
@@ -156,20 +157,19 @@ def _check(publish: pb.PublishRequest, name: str) -> None:
 
 
 def _packed(
-    caller: Caller,
-    request_id: str,
-    now_ms: int,
+    new_packer: Callable[[DueTime | None], PublishPacker],
+    earliest_ms: int,
     publishes: Sequence[pb.PublishRequest],
     counts: Sequence[int],
     condition: Condition | None,
 ) -> list[PartitionPublish]:
     """Return the batch of each partition, beginning with that of the first record, and then the delayed ones."""
-    packer, delayed, position = PublishPacker(caller, request_id, now_ms), list[PartitionPublish](), 0
+    packer, delayed, position = new_packer(None), list[PartitionPublish](), 0
     for publish, partitions in zip(publishes, counts, strict=True):
         if is_delayed(publish):
             # Even if its time has passed: all attempts must write to the same logs.
-            due = due_of(publish, now_ms) or DueTime(now_ms)
-            delayed += PublishPacker(caller, request_id, now_ms, due).pack_alone(publish, partitions, position)
+            due = due_of(publish, earliest_ms) or DueTime(earliest_ms)
+            delayed += new_packer(due).pack_alone(publish, partitions, position)
         else:
             packer.add(publish, partitions, position)
         position += len(publish.records)
