@@ -82,6 +82,8 @@ class Repairs:
         self._metadata = metadata
         self._copies = copies
         self._repairs: dict[Partition, _Repair] = {}
+        self._attempted: Partition | None = None
+        """The replica that is being repaired right now."""
         self._has_repairs = asyncio.Event()
         self._repair_lock = asyncio.Lock()
         self._limited_log = RateLimitedLogger(log, LASTING_S)
@@ -95,11 +97,16 @@ class Repairs:
     def reports(self) -> Iterator[DamageReport]:
         """Yield the known damage of the open logs."""
         for partition, repair in list(self._repairs.items()):
-            # The scrub reports contested batches.
-            if not self._is_online(partition) or partition.log.damage.states() <= {DamageState.CONTESTED}:
+            if not self._is_online(partition):
                 continue
-            # Without a damaged range, only the producer states are still being rebuilt.
-            for offsets in partition.log.damage.ranges() or [range(0)]:
+            damage = partition.log.damage
+            # Until its attempt ends, a power cut can undo a repair.
+            is_ending = partition is self._attempted and not damage.needs_repair
+            # The scrub reports contested batches.
+            if damage.states() <= {DamageState.CONTESTED} and not is_ending:
+                continue
+            # Without a damaged range, only the producer states or the end of the repair are missing.
+            for offsets in damage.ranges() or [range(0)]:
                 obstacles = repair.obstacles.get(offsets)
                 has_no_copy = obstacles is not None and is_final(obstacles.values())
                 is_lost = has_no_copy and isinstance(partition.role, LeaderState)
@@ -177,7 +184,7 @@ class Repairs:
 
     async def _attempt(self, partition: Partition, repair: _Repair) -> None:
         loop, repair.error = asyncio.get_running_loop(), ""
-        began_s = loop.time()
+        began_s, self._attempted = loop.time(), partition
         try:
             if self._is_online(partition):
                 await self._repair(partition, repair)
@@ -185,6 +192,8 @@ class Repairs:
             repair.error = str(error)
             if self._is_online(partition):
                 self._limited_log.write(logging.ERROR, "repair failed", partition=partition.name, error=repair.error)
+        finally:
+            self._attempted = None
         if partition.log.state.offline is not None and self._is_online(partition):
             partition.went_offline(partition.log.state.offline)
         if self._is_online(partition) and partition.log.damage.needs_repair:

@@ -75,6 +75,17 @@ async def test_a_scrub_repairs_three_replicas_that_are_damaged_in_one_segment(se
         assert await cluster.read() == RECORDS
 
 
+async def test_a_replica_counts_as_damaged_until_its_slow_disk_has_the_repair() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(30))
+        await cluster.until_in_sync()
+        flip(cluster, 2, 3)
+        (damaged,) = cluster.segment_paths(2)
+        cluster.node(2).disk.sync_seconds = 0.4, 0.4
+        assert await scrub_all(cluster) == []
+        assert damaged not in cluster.segment_paths(2)
+
+
 FAULTS = [
     "a batch",
     "the last batch",
