@@ -57,9 +57,14 @@ class ClusterClock(LoopClock):
             return shown_ms + self._correction_ms
         return self._correct_time(shown_ms)
 
+    @property
+    def uncertain_ms(self) -> int:
+        """By how much `wall_ms` may be too late. It is 0 unless clocks differ without a majority."""
+        return self._corrected_time.uncertain_ms
+
     def earliest_ms(self) -> int:
-        """Return the earliest time that it may be. It is before `wall_ms` while clocks differ without a majority."""
-        return self.wall_ms() - self._corrected_time.uncertain_ms
+        """Return the earliest time that it may be."""
+        return self.wall_ms() - self.uncertain_ms
 
     def _correct_time(self, shown_ms: int) -> int:
         corrected_ms = self._corrected_time.read(shown_ms, self.now_ms())
@@ -115,7 +120,7 @@ class EarliestClock(LoopClock):
 
     def uncertain_ms(self) -> int:
         """Return how much later it may be."""
-        return self._clock.wall_ms() - self._clock.earliest_ms()
+        return self._clock.uncertain_ms
 
     @property
     def may_delete(self) -> bool:

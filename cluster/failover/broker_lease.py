@@ -296,9 +296,11 @@ class BrokerLease:
         return self._has_failed_log or self._is_metadata_behind or self.is_disk_stalled
 
     @property
-    def _awaits_other_clocks(self) -> bool:
+    def awaits_other_clocks(self) -> bool:
         """Whether this broker stays fenced after its start, because it would date records by an unchecked clock."""
-        return self._fenced and not self._clock.is_compared and self._now_ms() < self._registered_ms + CLOCKS_WAIT_MS
+        if self._clock.is_compared or not self._fenced:
+            return False
+        return not self.registered.is_set() or self._now_ms() < self._registered_ms + CLOCKS_WAIT_MS
 
     @property
     def _leaving(self) -> bool:
@@ -428,7 +430,7 @@ class BrokerLease:
             broker_epoch=self._incarnation.broker_epoch,
             metadata_offset=self._metadata.image.offset,
             wants_shutdown=self._leaving,
-            wants_fence=self._wants_fence or self._awaits_other_clocks,
+            wants_fence=self._wants_fence or self.awaits_other_clocks,
             full=self.is_disk_full,
             wall_ms=self._clock.shown_ms(),
             asks_to_stop=self._phase is _Phase.ASKING_TO_STOP,

@@ -46,7 +46,7 @@ class MessagingServices:
         admin, rpc, partitions, authorizer = broker.admin, broker.rpc, broker.partitions, broker.authorizer
         settings, clock = TopicSettings(broker.node_id, broker.config.static), EarliestClock(broker.clock)
         leader = PublishLeader(broker.produce, transactions.service, broker.replicas.pace)
-        self.publish = PublishService(leader, admin, rpc, authorizer, settings)
+        self.publish = PublishService(leader, admin, rpc, authorizer, settings, broker.lease)
         self.delay_leader = DelayLeader(broker.replicas, partitions, clock, broker.metadata, transactions.service)
         transactions.markers.coordinators[DELAYS_TOPIC] = self.delay_leader.runtime.shard_at
         rules = DeliveryRules(settings, admin, authorizer, clock)

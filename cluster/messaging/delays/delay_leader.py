@@ -113,8 +113,7 @@ class DelayLeader:
         try:
             shard = self.runtime.shard(str(target))
             self.require_room()
-            version = self.format_version
-            stores = [_store_request(target, request, delay, version) for delay in request.delays]
+            stores = [self._store_request(target, request, delay) for delay in request.delays]
         except OttlaError as error:
             return CommittedBatches.of([Refusal.of(error)] * max(1, len(request.delays)))
         try:
@@ -127,6 +126,15 @@ class DelayLeader:
             return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
         return CommittedBatches.of(-1 if refusal is None else Refusal.of(refusal) for refusal in refusals)
 
+    def _store_request(self, target: DelayTarget, request: DelayedBatches, delay: DelayedBatch) -> StoreDelay:
+        name, version = DelayKey(target, parse_header(delay.batch).producer_id), self.format_version
+        key_bits, fingerprint = delay.summary
+        value = DelayValue(
+            delay.due_ms, request.topic_id, delay.partitions, delay.batch, version, key_bits, fingerprint=fingerprint
+        )
+        producer = None if request.transaction is None else request.transaction.producer
+        return StoreDelay(name, value, delay.delay_ms if self.starts_delays else None, producer)
+
     async def _verify(self, shard: CoordinatorShard[DelayStateMachine], sent: DelayTransaction) -> ProducerTransaction:
         transaction = self._transactions.publish_transaction(sent.transactional_id)
         if transaction.needs_verification(shard.partition, sent.producer):
@@ -137,6 +145,11 @@ class DelayLeader:
     def format_version(self) -> int:
         """The version in which batches are written."""
         return formats.DELAYED_RECORD.version_at(self._metadata.image.metadata_level)
+
+    @property
+    def starts_delays(self) -> bool:
+        """Whether delays count from this node's time. Otherwise the due time of the node that took them stands."""
+        return not self._clock.uncertain_ms()
 
     @property
     def has_room(self) -> bool:
@@ -168,17 +181,6 @@ class DelayLeader:
                 waiting[topic.name] += part.by_partition.total()
                 held[topic.name] += part.held
         return [(name, count, held[name]) for name, count in waiting.items()]
-
-
-def _store_request(target: DelayTarget, request: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
-    name = DelayKey(target, parse_header(delay.batch).producer_id)
-    key_bits, fingerprint = delay.summary
-    value = DelayValue(
-        delay.due_ms, request.topic_id, delay.partitions, delay.batch, version, key_bits, fingerprint=fingerprint
-    )
-    return StoreDelay(
-        name, value, delay.delay_ms, None if request.transaction is None else request.transaction.producer
-    )
 
 
 async def _store_in(

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from ottla.cluster.clocks.cluster_clock import EarliestClock
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
@@ -23,6 +24,7 @@ from ottla.cluster.messaging.publishing.rounds import (
     LEADER_SHARE,
     CommittedBatches,
     Outcome,
+    PublishNotConfirmedError,
     PublishOrder,
     retriable_refusal,
 )
@@ -31,7 +33,6 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic_creation import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.common.clock import Clock
 from ottla.common.concurrency import run_to_their_ends
 from ottla.common.formats import LEVEL_9
 from ottla.errors import OttlaError
@@ -70,10 +71,14 @@ class DelayedRequest(NamedTuple):
     summary: BatchSummary
 
 
+def _partition_in(own_topic: TopicImage, target: DelayTarget) -> int:
+    return partition_for(str(target), len(own_topic.partitions))
+
+
 def _leader_in(image: MetadataImage, target: DelayTarget) -> int | None:
     """Return the node that stores a partition's delayed records, or None if the internal topic does not exist."""
     topic = image.topics_by_name.get(DELAYS_TOPIC)
-    return None if topic is None else topic.partitions[partition_for(str(target), len(topic.partitions))].leader
+    return None if topic is None else topic.partitions[_partition_in(topic, target)].leader
 
 
 class _DelayLeaderLocator:
@@ -102,7 +107,7 @@ class DelayService:
         publish: PublishService,
         admin: AdminService,
         peers: PeerRpc,
-        clock: Clock,
+        clock: EarliestClock,
         rules: DeliveryRules,
         partitions: ServedPartitions,
     ) -> None:
@@ -156,6 +161,12 @@ class DelayService:
         report it. No other node authorizes the batch, so this also raises the error of `MetadataView.confirm_acls`.
         """
         await self._admin.confirm_acls()
+        if due.delay_ms and (uncertain_ms := self.clock.uncertain_ms()):
+            # From the earliest time it could end too soon, and from the latest one days too late.
+            raise PublishNotConfirmedError(
+                f"a delay cannot start while the hosts' clocks differ by {round(uncertain_ms / 1000)} s without a "
+                "majority: set the wrong clock, start another host, or use deliver_at"
+            )
         if len(batch) > BATCH_BYTES_MAX:
             raise BatchTooLargeError(
                 f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {BATCH_BYTES_MAX}"
@@ -182,7 +193,7 @@ class DelayService:
 
     def log_of(self, target: DelayTarget) -> tuple[str, int]:
         """Return the partition that stores the delayed records of another. Raises as `own_topic` does."""
-        return DELAYS_TOPIC, partition_for(str(target), len(self.own_topic().partitions))
+        return DELAYS_TOPIC, _partition_in(self.own_topic(), target)
 
     def submit(
         self,

@@ -101,7 +101,7 @@ class ScheduleLeader:
                 # By this clock, the runs of an earlier version are either due or replaced.
                 first_ms = cron_runs.next_due_ms(named, now_ms, now_ms)
                 ((_, value),) = await work_on(value, partial(cron_runs.moved_to, first_ms, name))
-            elif request.delay_ms is not None:
+            elif request.delay_ms is not None and self._leader.starts_delays:
                 value = replace(value, due_ms=now_ms + request.delay_ms)
             # A version may have been delivered while it was read.
             latest = [batch for batch in latest if batch.delivery.stage is not Stage.GONE]

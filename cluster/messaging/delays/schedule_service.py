@@ -89,7 +89,6 @@ class ScheduleService:
         self, leader: ScheduleLeader, delays: DelayService, metadata_view: MetadataView, peers: PeerRpc, rng: Random
     ) -> None:
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
-        self.clock = delays.clock
         self._delays = delays
         self._metadata_view = metadata_view
         self._coordinators = peers.register(m.SCHEDULED, leader, _ShardLocator(delays))

@@ -159,7 +159,7 @@ async def test_records_that_the_topic_does_not_take_are_refused_before_they_are_
     admin: Any = Admin()
     nobody: Any = None
     peers = PeerRpc(1, nobody, nobody, lambda *_: ())
-    handler = PublishService(Mock(), admin, peers, nobody, TopicSettings(1, {}))
+    handler = PublishService(Mock(), admin, peers, nobody, TopicSettings(1, {}), nobody)
     await handler.check_size("t", bytes(1000))
     assert admin.asked == 0
     await handler.check_size("t", bytes(2_000_000))

@@ -1,7 +1,7 @@
 """Publish over gRPC: splits a request's records by partition, and collects their offsets."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from time import perf_counter_ns
 from typing import Any, NamedTuple
 from uuid import uuid4
@@ -116,20 +116,27 @@ class GrpcPublish:
         return max_wait_s
 
     async def encode_batches(
-        self, caller: Caller, request: pb.PublishRequest, *, original: bool = False, due: DueTime | None = None
+        self,
+        caller: Caller,
+        request: pb.PublishRequest,
+        *,
+        original: bool = False,
+        due_from: Callable[[int], DueTime] | None = None,
     ) -> list[PartitionPublish]:
         """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,
         InvalidRequestError and BatchTooLargeError; for delayed records also the errors of `DelayService.check`.
 
-        With `original`, the records go where they went before the topic gained partitions. `due` is for a request
-        that names no time itself.
+        With `original`, the records go where they went before the topic gained partitions. `due_from` gets the
+        current time, and is for a request that names no time itself.
         """
         check_publish(request)
-        now_ms = self._now_wall_ms()
-        if is_delayed(request):
-            due = due_of(request, self._delays.clock.wall_ms())
         partitions = await self._handler.partitions(caller, request.topic, original=original, chosen=request.partition)
-        packer = PublishPacker(caller, request.request_id or uuid4().hex, now_ms, due)
+        due = None
+        if due_from is not None:
+            due = due_from(self._delays.clock.wall_ms())
+        elif is_delayed(request):
+            due = due_of(request, self._delays.clock.wall_ms())
+        packer = PublishPacker(caller, request.request_id or uuid4().hex, self._now_wall_ms(), due)
         if not is_large(request, len(request.records)):
             publishes = packer.pack_alone(request, partitions)
         else:

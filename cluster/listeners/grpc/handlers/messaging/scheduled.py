@@ -44,18 +44,20 @@ class GrpcScheduled:
             request.time_zone or ("UTC" if request.cron else ""),
             request.ttl_ms,
         )
-        now_ms = self._service.clock.wall_ms()
-        if request.cron:
-            due = DueTime(cron_runs.next_due_ms(named, now_ms, now_ms))
-        else:
-            due = due_of(request, now_ms) or DueTime(now_ms, 0)
+
+        def due_from(now_ms: int) -> DueTime:
+            if request.cron:
+                return DueTime(cron_runs.next_due_ms(named, now_ms, now_ms))
+            return due_of(request, now_ms) or DueTime(now_ms, 0)
+
         # The topic must not mistake a version for an earlier one, so its batch has no id that the client has chosen.
         publish = pb.PublishRequest(
             topic=request.topic, records=[request.record], request_id=f"version {named.number}", ttl_ms=request.ttl_ms
         )
-        (batch,) = await self._publish.encode_batches(caller, publish, due=due)
+        (batch,) = await self._publish.encode_batches(caller, publish, due_from=due_from)
+        assert batch.due is not None
         target = DelayTarget(batch.topic, batch.partition)
-        new = NewVersion(target, batch.partitions, batch.batch, batch.summary.key_bits, due, named)
+        new = NewVersion(target, batch.partitions, batch.batch, batch.summary.key_bits, batch.due, named)
         receipt = await self._service.schedule(caller, request.request_id, new, self._max_wait_s(time_left_s))
         return pb.ScheduleResponse(
             id=str(VersionId(receipt.number, request.name)),
