@@ -66,7 +66,7 @@ class MessagingServices:
         )
         shares = read_shares(broker.config)
         self.key_indexes = NodeIndexes(broker.node_id, shares.key_indexes_bytes)
-        self.get_leader = GetLeader(partitions, admin, self.key_indexes, broker.replicas.pace)
+        self.get_leader = GetLeader(partitions, admin, self.key_indexes)
         self.gets = GetService(self.get_leader, rpc, admin, clock)
         dependencies = ConsumerDependencies(
             incarnation=broker.incarnation,

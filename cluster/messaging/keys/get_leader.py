@@ -14,7 +14,6 @@ Where the log of this partition cannot settle the answer, the call fails. It nev
 """
 
 import asyncio
-from collections.abc import Callable
 from functools import partial
 from itertools import accumulate
 from uuid import UUID
@@ -23,11 +22,10 @@ import msgspec
 
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.event_loop.fresh_call import FreshCall
-from ottla.cluster.event_loop.pace import Pace
 from ottla.cluster.messaging.conditional.grown_topics import describe_growth
 from ottla.cluster.messaging.keys.node_indexes import NodeIndexes
 from ottla.cluster.messaging.keys.partition_index import KeyFound, PartitionIndex
-from ottla.cluster.messaging.log_access.decoding import QUICK_BYTES, STEP_RECORDS_MAX, decode_in_time
+from ottla.cluster.messaging.log_access.decoding import STEP_RECORDS_MAX, decode_in_time, run_for_bytes
 from ottla.cluster.messaging.log_access.log_continuity import epoch_before
 from ottla.cluster.messaging.reading.cursor import Position, describe_key
 from ottla.cluster.peers.network import TrafficClass
@@ -37,7 +35,6 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.common.commands import command_line
-from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import compression_and_count
 from ottla.records.key_partition import partition_for_key
@@ -89,10 +86,8 @@ GET_KEY: RpcMethod[GetKey, KeyState] = RpcMethod("GetKey", GetKey, KeyState, Tra
 class GetLeader:
     """Answers Get for the partitions that this node leads."""
 
-    def __init__(
-        self, partitions: ServedPartitions, metadata_view: MetadataView, indexes: NodeIndexes, pace: Pace
-    ) -> None:
-        self.confirmations = FreshCall(partitions.confirm_roles, lambda callers: pace.pause_after(callers, 0))
+    def __init__(self, partitions: ServedPartitions, metadata_view: MetadataView, indexes: NodeIndexes) -> None:
+        self.confirmations = FreshCall(partitions.confirm_roles)
         self._partitions = partitions
         self._metadata_view = metadata_view
         self._indexes = indexes
@@ -165,8 +160,7 @@ class GetLeader:
             is_quick, cut = not compression and records <= STEP_RECORDS_MAX, partial(cut_record, offset)
             if (alone := cut(read.batches) if is_quick else await decode_in_time(cut, read.batches)) is None:
                 return None
-            decode: Callable[[], Record] = partial(next, decode_records(*alone))
-            return decode() if len(alone[1]) <= QUICK_BYTES else await run_in_cpu_thread(decode)
+            return await run_for_bytes(len(alone[1]), decode_records(*alone).__next__)
 
 
 def _state_of(query: GetKey, partition: Partition, found: KeyFound, record: Record | None) -> KeyState:

@@ -16,11 +16,10 @@ from typing import NamedTuple
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.messaging.keys.key_index import KeyIndex, LatestRecord
-from ottla.cluster.messaging.log_access.decoding import QUICK_BYTES, decode_in_time
+from ottla.cluster.messaging.log_access.decoding import decode_in_time, run_for_bytes
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.remote_part import has_remote_part
 from ottla.common.concurrency import wait_for_event
-from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.waiting import fail
 from ottla.records.batch import BatchHeader, iter_headers
@@ -193,9 +192,7 @@ class PartitionIndex:
                 unpack = partial(unpacked, header)
                 data = await decode_in_time(unpack, batch) if header.compression else unpack(batch)
                 decode = partial(next, self._index.decode_entries(header, data), None)
-                while (
-                    entries := decode() if len(data) <= QUICK_BYTES else await run_in_cpu_thread(decode)
-                ) is not None:
+                while (entries := await run_for_bytes(len(data), decode)) is not None:
                     await self._run(self._index.add_entries(header, entries), yield_budget)
             except UNREADABLE:
                 self._index.unreadable_offset = header.last_offset

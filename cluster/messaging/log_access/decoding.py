@@ -18,6 +18,11 @@ async def decode_in_time[T](decode: Callable[[Buffer], T], batches: Buffer) -> T
     return await run_in_cpu_thread(decode, batches) if takes_long(batches) else decode(batches)
 
 
+async def run_for_bytes[T](size: int, work: Callable[[], T]) -> T:
+    """Run work on uncompressed records of this size. It suspends only if they may take long."""
+    return work() if size <= QUICK_BYTES else await run_in_cpu_thread(work)
+
+
 def takes_long(batches: Buffer) -> bool:
     """Return whether decoding these batches would block the event loop. A few compressed bytes may become megabytes."""
     if len(batches) > STEP_BYTES_MAX:
