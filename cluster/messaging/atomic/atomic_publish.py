@@ -91,6 +91,8 @@ class AtomicBatch(NamedTuple):
     partition: int
     batch: bytes
     delayed: DelayedRequest | None = None
+    condition: Condition | None = None
+    """Only a request's first batch may have one."""
 
 
 class AtomicRequest(NamedTuple):
@@ -102,8 +104,8 @@ class AtomicRequest(NamedTuple):
     topics: Sequence[str]
     batches: Callable[[tuple[int, ...]], Awaitable[Sequence[AtomicBatch]]]
     """Returns the batches, given `Receipt.partition_counts`."""
-    condition: Condition | None = None
-    """It applies to the first batch, which belongs to the first topic."""
+    keeps_partitions: bool = False
+    """Whether the keys of the first topic go where they went before it gained partitions, as a condition needs."""
 
     @property
     def transactional_id(self) -> str:
@@ -180,8 +182,6 @@ class AtomicPublishService:
         try:
             counts = await self._partition_counts(request)
             batches = await request.batches(counts)
-            if request.condition is not None:
-                self._conditional.find_position(batches[0].topic, batches[0].partition, request.condition)
             partitions = dict.fromkeys([await self._writable_log(batch) for batch in batches])
         except _CHANGES_OF_TOPICS as error:
             earlier = await self._begin.call_target(begin((), b""), timeout_s)
@@ -196,11 +196,13 @@ class AtomicPublishService:
 
     async def _partition_counts(self, request: AtomicRequest) -> tuple[int, ...]:
         count = partial(self._publish.partitions, request.caller)
-        by_key = request.condition is not None and request.condition.by_key
-        return tuple([await count(topic, original=by_key and not index) for index, topic in enumerate(request.topics)])
+        first, *others = request.topics
+        return await count(first, original=request.keeps_partitions), *[await count(topic) for topic in others]
 
     async def _writable_log(self, batch: AtomicBatch) -> TopicPartition:
         """Return the partition to which a batch is appended now. Raises the error that it would get there."""
+        if batch.condition is not None:
+            self._conditional.find_position(batch.topic, batch.partition, batch.condition)
         if batch.delayed is None:
             await self._publish.check_size(batch.topic, batch.batch)
             log = batch.topic, batch.partition
@@ -216,7 +218,7 @@ class AtomicPublishService:
         """Append the batches and commit, or abort and raise the reason."""
         batches, results = await request.batches(receipt.partition_counts), list[int | OttlaError]()
         append = partial(self._append, request, producer, timeout_s)
-        if request.condition is not None:
+        if batches[0].condition is not None:
             results.append(await append(0, batches[0]))
         if not any(isinstance(result, OttlaError) for result in results):
             others = in_slices(list(enumerate(batches))[len(results) :])
@@ -244,7 +246,7 @@ class AtomicPublishService:
     ) -> int | OttlaError:
         """Return the offset of the request's batch number `index`, which is -1 if it is delayed, or its error."""
         caller, transactional_id = request.caller, request.transactional_id
-        topic, partition, data, delayed = batch
+        topic, partition, data, delayed, condition = batch
         if delayed is not None:
             # No other batch has this id, not even that of an aborted attempt.
             data = _resealed(data, producer_id=id_of(f"{transactional_id} {producer} {index}"))
@@ -253,8 +255,7 @@ class AtomicPublishService:
         else:
             producer_id, epoch = producer
             data = _resealed(data, attributes=TRANSACTIONAL_BIT, producer_id=producer_id, producer_epoch=epoch)
-            if request.condition is not None and not index:
-                condition = request.condition
+            if condition is not None:
                 outcome = self._conditional.submit(
                     caller, topic, partition, data, condition, timeout_s, transactional_id
                 )

@@ -133,10 +133,12 @@ class GrpcPublishAtomic:
                 new_packer = partial(PublishPacker, caller, request_id, self._clock.wall_ms())
                 encode = partial(_packed, new_packer, self._clock.earliest_ms(), publishes, counts, condition)
                 packed[counts] = await run_in_cpu_thread(encode) if uses_thread else encode()
-            return [_atomic_batch(part) for part in packed[counts]]
+            first, *others = map(_atomic_batch, packed[counts])
+            return [first._replace(condition=condition), *others]
 
         digest = await run_in_cpu_thread(_digest, request) if uses_thread else _digest(request)
-        atomic = AtomicRequest(caller, request_id, digest, [publish.topic for publish in publishes], pack, condition)
+        topics, keeps_partitions = [publish.topic for publish in publishes], condition is not None and condition.by_key
+        atomic = AtomicRequest(caller, request_id, digest, topics, pack, keeps_partitions)
         try:
             receipt = await self._service.publish(atomic, max_wait_of(time_left_s))
         except OttlaError as error:
