@@ -19,9 +19,13 @@ RECORDS_PER_STEP = 64
 _DIGEST = Struct("=qq")
 
 
+def _hashes_of(key: bytes) -> tuple[int, int]:
+    return hash(key), hash(b"\0" + key)
+
+
 def digest_of(key: bytes) -> bytes:
-    """Return both hashes of a key. `LatestOffsets` computes them inline."""
-    return _DIGEST.pack(hash(key), hash(b"\0" + key))
+    """Return what compaction tells keys apart by."""
+    return _DIGEST.pack(*_hashes_of(key))
 
 
 def _zeros(count: int) -> memoryview[int]:
@@ -52,13 +56,11 @@ class LatestOffsets:
         entries = array("q")  # Three numbers for each key: its two hashes, and its offset plus one.
         if not header.is_control:
             data = decompress(codec(header.compression), memoryview(batch)[HEADER_BYTES:])
-            add = entries.append
             records = keyed_records(header, data, check_offsets=True)
             for count, (offset, key, _, _, _) in enumerate(records, 1):
                 if key is not None:
-                    add(hash(key))
-                    add(hash(b"\0" + key))
-                    add(offset + 1)
+                    entries.extend(_hashes_of(key))
+                    entries.append(offset + 1)
                 if not count % RECORDS_PER_STEP:
                     yield
         if self._keys + len(entries) // 3 > self._capacity:
@@ -98,4 +100,4 @@ class LatestOffsets:
         """Return whether a later record has the same key. A record without a key always counts as superseded."""
         if key is None:
             return offset < self.end_offset
-        return self._offsets[self._slot(hash(key), hash(b"\0" + key))] > offset + 1
+        return self._offsets[self._slot(*_hashes_of(key))] > offset + 1
