@@ -1,7 +1,7 @@
 """Get returns a key's latest committed record, or says why it cannot know it."""
 
 import asyncio
-from itertools import islice
+from itertools import batched, islice
 from unittest.mock import patch
 
 import pytest
@@ -9,6 +9,7 @@ import pytest
 from ottla.cluster.messaging.keys import key_index, node_indexes, partition_index
 from ottla.cluster.messaging.keys.get_service import SMALL_BYTES
 from ottla.cluster.messaging.keys.key_table import KEY_BYTES
+from ottla.cluster.settings import cgroup_limits
 from ottla.kraft.metadata.requests import CreatePartitions
 from ottla.records.batch import HEADER_BYTES, parse_header, seal
 from ottla.records.compression import Compression
@@ -248,6 +249,23 @@ async def test_only_a_partition_in_use_has_an_index_and_the_newest_gives_way_unl
         assert used_bytes(cluster) == partition_index.EMPTY_BYTES + KEY_BYTES
         await asyncio.sleep(node_indexes.IN_USE_S + 1)
         assert await value_of(cluster, "7", topic="large") == "1"
+
+
+@pytest.mark.level("ci")
+async def test_a_node_with_512_mb_has_room_for_the_keys_that_its_refusal_names(monkeypatch):
+    monkeypatch.setattr(cgroup_limits, "memory_limit", lambda: 512 << 20)
+    async with running() as cluster:
+        await cluster.admin.create_topic("large", assignments=[[LEADER]])
+
+        async def publish(numbers):
+            for portion in batched(numbers, 10_000, strict=False):
+                records = [{"key_text": str(number), "value": b"1"} for number in portion]
+                await stub_of(cluster, LEADER).Publish(pb.PublishRequest(topic="large", records=records))
+
+        await publish(range(163_000))
+        assert await value_of(cluster, "7", topic="large") == "1"
+        await publish(range(163_000, 164_000))
+        assert "has room for 163,840 keys" in await value_of(cluster, "7", topic="large")
 
 
 @pytest.mark.level("nightly")
