@@ -121,7 +121,7 @@ class OpenDeadLetters:
             How many this call has redriven.
 
         Raises:
-            NotRedrivableError: No worker could get one of them, for example because its topic was deleted.
+            NotRedrivableError: The topic of one of them was deleted, or you lack DESCRIBE on it, or no worker reads it.
         """
         return await self._redriver.redrive(_numbers(dead_letters), progress or _ignored)
 

@@ -114,7 +114,9 @@ class Redriver:
                 )
 
     async def _absence(self, topic: str, partition: int, entries: Sequence[DeadLetterEntry]) -> str:
-        """Return why the partition of some dead letters is gone; "" if it exists, or the caller may not know."""
+        """Return why the partition of some dead letters is gone, or "" if it exists. Raises NotRedrivableError if the
+        caller may not know: a redrive closes the dead letters, so a wrong guess would lose them.
+        """
         try:
             topic_id = await self._logs.topic_id(topic)
         except BrokerError as error:
@@ -122,7 +124,10 @@ class Redriver:
                 return "the topic was deleted"
             if error.code not in DENIALS:
                 raise
-            return ""
+            raise NotRedrivableError(
+                f"nothing was redriven, because a redrive needs DESCRIBE on the topic {topic}, to see that it still "
+                "exists: ask for that right, or select the dead letters of another topic"
+            ) from error
         if partition and any(entry.origin.topic_id not in ("", topic_id) for entry in entries):
             # A topic that was created again may have fewer partitions.
             try:

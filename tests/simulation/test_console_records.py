@@ -7,6 +7,7 @@ import pytest
 from ottla.client.admin import Admin
 from ottla.client.errors import NoBrokerError
 from ottla.client.producer import Producer
+from ottla.client.security.acl_roles import allowing_acls
 from ottla.cluster.console.routes import NoParameters
 from ottla.cluster.console.worker_protocol import WorkerSettings
 from ottla.console_worker.failures.handler_topics import HandlerTopicCache
@@ -25,6 +26,7 @@ from ottla.dead_letters.errors import NotRedrivableError
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin, dead_letter_headers
 from ottla.simulator.cluster import SimCluster, until
+from ottla.v1 import admin_pb2
 from tests.simulation.brokers import connect_clients
 from tests.support.callers import ANYBODY
 
@@ -45,6 +47,14 @@ class Worker:
             await self.producer.send("jobs", b"job", partition=partition, timestamp_ms=time_ms)
         await self.producer.flush()
 
+    async def give_up_a_job(self):
+        """Give the group `shop` a dead letter from partition 1."""
+        origin = RecordOrigin("jobs", 1, 0, 0, "shop", (await self.admin.topics(["jobs"]))[0].topic_id)
+        await self.admin.create_topic(topic_names.retry_log("shop", "jobs"), partitions=2)
+        await self.admin.create_topic(topic_names.dead_letters("shop"), partitions=1)
+        headers = dead_letter_headers((), origin, FailureReason("KeyError"))
+        await self.producer.send_and_wait(topic_names.dead_letters("shop"), b"job", headers=headers)
+
     async def search(self, **fields):
         """Return the times of the matches, and the last event."""
         request = MessageSearchRequest(topic="jobs", **fields)
@@ -56,8 +66,8 @@ class Worker:
 
 
 @asynccontextmanager
-async def running_worker():
-    cluster = SimCluster(1)
+async def running_worker(**settings):
+    cluster = SimCluster(1, **settings)
     cluster.static |= {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
     await cluster.found()
     await cluster.wait_until_serving(cluster.ids)
@@ -146,11 +156,7 @@ async def test_a_retry_log_is_read_without_its_source_and_without_dead_letters()
 async def test_dead_letters_of_a_deleted_partition_stay():
     async with running_worker() as worker:
         admin = worker.admin
-        origin = RecordOrigin("jobs", 1, 0, 0, "shop", (await admin.topics(["jobs"]))[0].topic_id)
-        await admin.create_topic(topic_names.retry_log("shop", "jobs"), partitions=2)
-        await admin.create_topic(topic_names.dead_letters("shop"), partitions=1)
-        headers = dead_letter_headers((), origin, FailureReason("KeyError"))
-        await worker.producer.send_and_wait(topic_names.dead_letters("shop"), b"job", headers=headers)
+        await worker.give_up_a_job()
         await admin.delete_topic("jobs")
         async with DeadLetters("shop", bootstrap=worker.bootstrap) as dead_letters:
             for reason in ("the topic was deleted", "there is no partition 1"):
@@ -159,4 +165,18 @@ async def test_dead_letters_of_a_deleted_partition_stay():
                     await dead_letters.redrive([0])
                 if "deleted" in reason:
                     await admin.create_topic("jobs", partitions=1)
+            assert await dead_letters.discard([0]) == 1
+
+
+@pytest.mark.parametrize("is_deleted", [True, False])
+async def test_dead_letters_of_a_hidden_topic_stay_and_do_not_tell_whether_it_exists(is_deleted):
+    async with running_worker(authorizer_class_name="standard", allow_everyone_if_no_acl_found=True) as worker:
+        await worker.give_up_a_job()
+        if is_deleted:
+            await worker.admin.delete_topic("jobs")
+        await worker.admin.create_acls(allowing_acls("User:other", ["all"], admin_pb2.ACL_RESOURCE_TYPE_TOPIC, "jobs"))
+        await worker.admin.topics(catch_up=True)
+        async with DeadLetters("shop", bootstrap=worker.bootstrap) as dead_letters:
+            with pytest.raises(NotRedrivableError, match=r"nothing was redriven.* needs DESCRIBE on the topic jobs"):
+                await dead_letters.redrive([0])
             assert await dead_letters.discard([0]) == 1

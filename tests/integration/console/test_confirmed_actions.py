@@ -293,6 +293,23 @@ def test_dead_letters_of_a_deleted_topic_are_not_redriven(api, tab):
     assert api.do("GET", "/groups/gone/dead-letters")["matching"] == 7
 
 
+def test_a_redrive_needs_the_right_to_see_that_the_topic_exists(api, tab):
+    nack_jobs(api, "hidden", [b"job"], reject=True)
+    api.do("DELETE", "/topics/hidden")
+    user = add_user(api, "mender", allowing_acls("User:mender", ["read", "write"], TOPIC, "hidden.", prefixed=True))
+    user.get_when("/groups/hidden/dead-letters", lambda found: found["matching"])
+    assert user.do("POST", "/groups/hidden/dead-letters/redrive")[-1] == {"done": 0, "total": 1}
+    page = visit(tab, user, "/dead-letters?group=hidden&number=0")
+    expect(page.locator("button", has_text=re.compile("^Discard( all 1)?$"))).to_have_count(2)
+    redrive = page.locator("button", has_text=re.compile("^Redrive( all 1)?$"))
+    expect(redrive).to_have_count(0)
+    with Admin(api.cluster.admin_access()) as admin:
+        admin.create_acls(allowing_acls("User:mender", ["describe"], TOPIC, "hidden"))
+    expect(redrive).to_have_count(2)
+    click(page.get_by_role("dialog"), "Redrive")
+    expect(page.locator(".toast")).to_contain_text("1 dead letter of hidden-0 (the topic was deleted)")
+
+
 def test_the_dialog_and_the_page_say_how_long_records_are_kept(api, tab):
     page = visit(tab, api, "/topics")
     dialog = open_dialog(page, "Create topic")

@@ -76,10 +76,11 @@ function OfGroup({ group }) {
   const list = result.data;
   const logs = list ? [list.log_topic, ...list.retry_logs] : [];
   const mayDecide = parts.mayDecide(useRights({ topic: logs }), logs);
+  const maySeeSources = parts.useMaySeeSources(list?.topics.map((each) => each.name) ?? []);
   const which = list && parts.describeCount(list.matching, filter);
   const actions = mayDecide && status === "waiting" && list?.matching > 0 && !list.coverage.skipped && html`
     <button type="button" class="danger" disabled=${!result.isCurrent} onClick=${() => setVerdict("discard")}>Discard ${which}</button>
-    <button type="button" class="primary" disabled=${!result.isCurrent} onClick=${() => setVerdict("redrive")}>Redrive ${which}</button>`;
+    ${maySeeSources && html`<button type="button" class="primary" disabled=${!result.isCurrent} onClick=${() => setVerdict("redrive")}>Redrive ${which}</button>`}`;
   const empty = list && html`<${parts.NoFailures} title="There is no ${status} dead letter${parts.describeFilter(filter)}${start ? " on this page" : ""}."
     coverage=${list.coverage} topic=${list.log_topic} needed="the topic ${list.log_topic}" />`;
   return html`<${parts.GroupFailuresPage} group=${group} kind="Dead letters" other=${{ label: "Group's retries", href: "/retries" }} actions=${actions}>

@@ -7,7 +7,7 @@ import { path } from "../../ui/location.js";
 import { html, useEffect, useMemo, useState } from "../../ui/preact.js";
 import { RecordDetails } from "../../ui/record.js";
 import { useRights } from "../../ui/session.js";
-import { changedUrl, mayDecide, Position } from "./parts.js";
+import { changedUrl, mayDecide, Position, useMaySeeSources } from "./parts.js";
 
 const LINE_END = /\r\n?|\n/g;
 const VERDICTS = {
@@ -100,6 +100,7 @@ export function DeadLetterDetails({ group, chosen, onClose }) {
   const result = useRequest(address);
   const logs = result.data ? [result.data.log_topic, result.data.retry_log] : [];
   const may = useRights({ topic: logs });
+  const maySeeSource = useMaySeeSources(result.data ? [result.data.row.topic] : []);
   const [view, setView] = useState("details");
   const back = () => setView("details");
   const selection = { numbers: [chosen] };
@@ -112,7 +113,7 @@ export function DeadLetterDetails({ group, chosen, onClose }) {
       ${(detail) => html`<${Content} detail=${detail}>
         ${may("Produce", [detail.log_topic]) && detail.row.status === "waiting" &&
         html`<div class="row">
-          ${mayDecide(may, logs) && html`<${ActionButton} class="primary" action=${() => decide(group, "redrive", selection).then(onClose)}>Redrive<//>`}
+          ${mayDecide(may, logs) && maySeeSource && html`<${ActionButton} class="primary" action=${() => decide(group, "redrive", selection).then(onClose)}>Redrive<//>`}
           ${detail.is_editable && html`<button type="button" onClick=${() => setView("edit")}>Edit</button>`}
           ${mayDecide(may, logs) && html`<button type="button" class="danger" onClick=${() => setView("discard")}>Discard</button>`}
         </div>`}

@@ -81,6 +81,9 @@ export function Filters({ list, children }) {
 /** Returns whether the user may have a group's workers process records of these retry logs. may: from `useRights`. */
 export const mayDecide = (may, logs) => may("Fetch", logs) && may("Produce", logs);
 
+/** Returns whether the user may see that the topics of dead letters still exist, as a redrive requires. */
+export const useMaySeeSources = (topics) => useRights({ topic: topics })("GetMetadata");
+
 /** An empty list, which says so if the user may not read all that it would have. needed: the topics, in words. */
 export function NoFailures({ title, coverage, topic = "*", needed, children }) {
   const mayLackRights = useRights({ topic })("Fetch") === false;
