@@ -21,6 +21,7 @@ from ottla.common.clock import Clock
 from ottla.common.concurrency import run_until_first_ends
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import InvalidRequestError
 
 log = get_logger("console")
 
@@ -83,6 +84,11 @@ class StreamedResponse:
 
     async def send_download(self, download: Download) -> None:
         """Send a file. Raises OttlaError if it fails before its first part, and HttpPeerError after that."""
+        if not self._response.marks_end:
+            raise InvalidRequestError(
+                "a download needs HTTP/1.1, because with HTTP/1.0 a file that breaks off would look complete: if nginx "
+                "is in between, set `proxy_http_version 1.1`"
+            )
         try:
             await self._calls.finish(run_until_first_ends(self._send_file(download), self._watch_login()))
         except OttlaError as error:

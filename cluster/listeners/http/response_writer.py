@@ -22,6 +22,11 @@ class ResponseWriter:
         self.has_begun = False
         """Whether the head was written."""
 
+    @property
+    def marks_end(self) -> bool:
+        """Whether the client can tell the end of a streamed body from a lost connection. HTTP/1.0 has no chunks."""
+        return self._http.their_http_version != b"1.0"
+
     async def send_response(
         self, status: int, content_type: str, headers: Sequence[tuple[str, str]], body: Sequence[bytes]
     ) -> None:

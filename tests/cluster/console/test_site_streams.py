@@ -35,6 +35,9 @@ async def test_an_incomplete_download_does_not_look_complete() -> None:
         assert (await clients.call("/api/v1/file?text=refuse")).status == 400
         with pytest.raises(h11.RemoteProtocolError):
             await clients.call("/api/v1/file?text=fail")
+        old = await clients.connect()
+        old.writer.write(b"GET /api/v1/file?text=fail HTTP/1.0\r\nHost: localhost\r\n\r\n")
+        assert (await old.read_response()).status == 400
 
 
 @pytest.mark.parametrize("path", ["/file", "/events"])

@@ -31,9 +31,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 
 @contextmanager
-def proxy(folder: Path, node: str) -> Iterator[str]:
+def proxy(folder: Path, node: str, http_version: str = "1.1") -> Iterator[str]:
     """Run nginx in front of a node, and return its host:port. It does not tell the node the prefix."""
-    location = example("console/nginx")
+    location = example("console/nginx").replace("proxy_http_version 1.1", f"proxy_http_version {http_version}")
     location = re.sub(r".*X-Forwarded-Prefix.*", "", location).replace("127.0.0.1:19391", node)
     port = free_base_port(1, random.Random()) + 1
     server = f"server {{ listen 127.0.0.1:{port}; location / {{ return 404; }} {location.replace('/ottla', PREFIX)} }}"
@@ -69,6 +69,26 @@ def test_pages_work_under_a_prefix_and_claim_nothing_unknown(
         tab.expects_failed_requests = True
     expect(page.locator(".health")).to_have_text("The health of the cluster is unknown.")
     expect(page.locator("body")).not_to_contain_text(re.compile("nodes are up|serving"))
+
+
+def test_a_download_needs_a_proxy_that_notices_where_it_breaks_off(
+    cluster: LocalCluster, tab: ConsoleTab, tmp_path: Path
+) -> None:
+    def start_download(address: str) -> None:
+        tab.visit(address, f"{PREFIX}/topics/saved/messages")
+        tab.page.get_by_role("button", name="Download").click()
+        tab.page.get_by_role("dialog").get_by_role("button", name="Download").click()
+
+    with Admin(cluster.bootstrap) as admin, Producer(cluster.bootstrap) as producer:
+        admin.create_topic("saved", partitions=1)
+        producer.send_and_wait("saved", b"whole")
+    tab.expects_failed_requests = True
+    with proxy(tmp_path, cluster.node(1).http, "1.0") as address:
+        start_download(address)
+        expect(tab.page.get_by_role("dialog").get_by_role("alert")).to_contain_text("proxy_http_version 1.1")
+    with proxy(tmp_path, cluster.node(1).http) as address, tab.page.expect_download() as download:
+        start_download(address)
+    assert (download.value.suggested_filename, b"whole" in download.value.path().read_bytes()) == ("saved.jsonl", True)
 
 
 def test_a_page_whose_stylesheet_does_not_arrive_says_so(cluster: LocalCluster, tab: ConsoleTab) -> None:

@@ -2,6 +2,7 @@
 
 import json
 import re
+from contextlib import ExitStack
 
 import pytest
 from playwright.sync_api import expect
@@ -191,3 +192,26 @@ def test_a_tail_that_moves_to_another_node_continues_from_its_position(cluster, 
     expect(tab.page).to_have_url(re.compile(r"^http://127\.0\.0\.1"))
     expect(status).to_have_text("Live: 247 new records")
     expect(tab.page.get_by_role("table", name="Records")).to_have_attribute("aria-rowcount", "248")
+
+
+def test_a_download_that_breaks_off_says_so_and_saves_no_file(cluster, tab):
+    with Admin(cluster.bootstrap) as admin:
+        admin.create_topic("broken", assignments=[[1], [3]], configs={"min.insync.replicas": "1"})
+    send(cluster, "broken", [b"committed"], partition=1)
+    tab.expects_failed_requests = True
+    tab.visit(cluster.node(1).http, "/topics/broken/messages")
+    saved = []
+    tab.page.on("download", lambda file: saved.append(file.suggested_filename))
+    button(tab, "Download").click()
+    dialog = tab.page.get_by_role("dialog")
+    with ExitStack() as afterwards:
+        with Producer(cluster.bootstrap, transactional_id="open") as producer, producer.transaction() as transaction:
+            # The download begins, and waits for this record while the other partition loses its leader.
+            transaction.send("broken", b"pending", partition=0).result()
+            with tab.page.expect_response(re.compile("/download")) as begun:
+                dialog.get_by_role("button", name="Download").click()
+            assert begun.value.ok
+            cluster.stop(3)
+            afterwards.callback(cluster.start, 3)
+        expect(dialog.get_by_role("alert")).to_contain_text("The download broke off, so no file was saved")
+    assert saved == []

@@ -4,7 +4,7 @@ import { Field, Notice } from "../ui/components.js";
 import { FormDialog, toast } from "../ui/dialog.js";
 import { number, plural } from "../ui/format.js";
 import { path, withQuery } from "../ui/location.js";
-import { html, useState } from "../ui/preact.js";
+import { html, useEffect, useMemo, useState } from "../ui/preact.js";
 import { scheduledRecords, useScheduledCount } from "./topic/scheduled.js";
 
 const VALUE_FORMATS = [["json", "JSON"], ["text", "Text"], ["protobuf", "Protobuf, written as JSON"], ["msgpack", "MessagePack, written as JSON"], ["hex", "Bytes in hex"], ["null", "No value (tombstone)"]];
@@ -66,13 +66,16 @@ async function extentOf({ base, selection }) {
   for await (const event of stream("GET", withQuery(base, { ...selection, limit: 1 }))) return event;
 }
 
-/** The browser saves the file while the node makes it, so the dialog says beforehand what it may lack. */
+/** Says beforehand what the file may lack. Closing it stops the download. */
 export function DownloadDialog({ topic, list, onClose }) {
   const { base, selection } = list;
   const [extent, setExtent] = useState(list.state.value.last);
   const [limit, setLimit] = useState("100000");
   const scheduled = useScheduledCount(topic);
   const [format, setFormat] = useState("jsonl");
+  const abort = useMemo(() => new AbortController(), []);
+  useEffect(() => () => abort.abort(), []);
+  const stopped = (error) => (abort.signal.aborted ? toast("Stopped. No file was saved.", "warning") : Promise.reject(error));
   // An import must get the records of a key in their order.
   const order = format === "jsonl" ? "oldest" : selection.order;
   const isCut = ({ total }) => limit > 0 && total > limit;
@@ -81,11 +84,11 @@ export function DownloadDialog({ topic, list, onClose }) {
     setExtent(present);
     // The topic has grown, so there is a new warning to read.
     if ((isCut(present) && !isCut(extent)) || (present.unsearched && !extent.unsearched)) return false;
-    await saveFile(withQuery(`${base}/download`, { ...selection, ...values, order }));
+    await saveFile(withQuery(`${base}/download`, { ...selection, ...values, order }), abort.signal).catch(stopped);
   }
   return html`<${FormDialog} title="Download records" submit="Download" onSubmit=${download} onClose=${onClose}>
     <p>The file contains the records that match the search, ${order} first, including those that the list does not show yet.</p>
-    <p>If some records are pending, the download waits until their transaction has ended or timed out.</p>
+    <p>Keep this dialog open until the file is complete. If some records are pending, it waits until their transaction has ended or timed out.</p>
     ${scheduled.data?.records !== 0 && html`<p>The file lacks what is not in the topic yet: ${scheduledRecords(scheduled)}.</p>`}
     <div class="fields">
       <${Field} as="select" name="file_format" label="File" onChange=${(event) => setFormat(event.target.value)}>

@@ -2,6 +2,8 @@
 import { PREFIX, useEffect, useState } from "./preact.js";
 
 export const API = `${PREFIX}/api/v1`;
+// No event tells when a browser has begun to save a file, and needs its URL no longer.
+const SAVE_MS = 60_000;
 
 /** The node has refused a request, or has not answered (status 0). */
 export class ApiError extends Error {
@@ -30,10 +32,17 @@ export async function request(method, path, body, signal) {
   return (await send(method, path, body, signal)).json();
 }
 
-/** Lets the browser save a response as a file. A browser hides a refusal, so this asks first. Throws ApiError. */
-export async function saveFile(path) {
-  await (await send("GET", path)).body.cancel();
-  Object.assign(document.createElement("a"), { href: API + path, download: "" }).click();
+/** Saves a response as a file once it is complete. If the browser fetched it, the page would learn of no failure. Throws ApiError. */
+export async function saveFile(path, signal) {
+  const response = await send("GET", path, null, signal);
+  const file = await response.blob().catch((error) => {
+    if (signal.aborted) throw error;
+    throw new ApiError("The download broke off, so no file was saved. Try again, or with fewer records.", 0);
+  });
+  const [, download] = response.headers.get("Content-Disposition").match(/filename="(.*)"/);
+  const href = URL.createObjectURL(file);
+  Object.assign(document.createElement("a"), { href, download }).click();
+  setTimeout(() => URL.revokeObjectURL(href), SAVE_MS);
 }
 
 /** Yields the server-sent events of a response as `{name, data}`. Throws ApiError. */
