@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.common.health_rules import is_under_replicated, write_obstacle
+from ottla.common.health_rules import out_of_sync, write_obstacle
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.partition_change import effective_min_isr
 
@@ -42,7 +42,7 @@ async def count_cluster(
         partitions += 1
         offline += partition.leader < 0
         not_preferred += partition.leader != partition.preferred_leader
-        under_replicated += is_under_replicated(partition.isr, partition.replicas)
+        under_replicated += bool(out_of_sync(partition.isr, partition.replicas, partition.adding))
         required = effective_min_isr(min_isr(topic.name), len(partition.replicas))
         under_min += len(partition.isr) < required
         unwritable += bool(write_obstacle(partition.leader, partition.isr, partition.replicas, required, full_disks))

@@ -13,6 +13,7 @@ from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError
 from ottla.client.maintenance.scheduled_counts import scheduled_counts
 from ottla.common.disk_space import retention_command
+from ottla.common.health_rules import out_of_sync
 from ottla.common.wording import counted, human_size, listed
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2
@@ -358,7 +359,7 @@ def _topics(bootstrap: str, names: list[str]) -> list[Any]:
 
 
 def _matches_filters(partition: Any, under_replicated: bool, unavailable: bool) -> bool:
-    if under_replicated and len(partition.isr) >= len(partition.replicas):
+    if under_replicated and not out_of_sync(partition.isr, partition.replicas, partition.adding_replicas):
         return False
     return not (unavailable and partition.leader_id >= 0)
 

@@ -17,7 +17,7 @@ from ottla.client.retention_check import disk_warnings, group_warnings
 from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
 from ottla.common.commands import command_line
 from ottla.common.formats import LEVEL_9
-from ottla.common.health_rules import WriteObstacle, is_under_replicated, write_obstacle
+from ottla.common.health_rules import WriteObstacle, out_of_sync, write_obstacle
 from ottla.common.wording import counted, named_nodes
 from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
@@ -240,7 +240,7 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     for name, partition in partitions:
         if partition.leader_id < 0:
             leaderless.setdefault(_remedy(partition, gone), []).append(name)
-    behind = [name for name, partition in partitions if is_under_replicated(partition.isr, partition.replicas)]
+    behind = [name for name, each in partitions if out_of_sync(each.isr, each.replicas, each.adding_replicas)]
     problems += [f"there is no leader for {_name_list(names)} ({remedy})" for remedy, names in leaderless.items()]
     if behind:
         problems.append(f"a replica is out of sync in {_name_list(behind)}")

@@ -4,7 +4,7 @@ The rule for disks is in `disk_space.py`. The alerts repeat these rules in Prome
 tests/integration/test_monitoring.py compares the two.
 """
 
-from collections.abc import Collection, Container
+from collections.abc import Collection, Container, Iterable
 from enum import Enum, auto
 
 OPEN_FILES_MAX = 0.8
@@ -42,13 +42,13 @@ def write_obstacle(
     return None
 
 
-def is_under_replicated(isr: Collection[int], replicas: Collection[int], excused: Collection[int] = ()) -> bool:
-    """Return whether a partition lacks an in-sync replica.
+def out_of_sync(isr: Container[int], replicas: Iterable[int], adding: Container[int]) -> list[int]:
+    """Return the replicas that have fallen behind. A partition with one is under-replicated.
 
     Args:
-        excused: The replicas that a reassignment adds, for a caller that shows reassignments separately.
+        adding: The replicas that a reassignment adds. They begin empty, which takes no copy from the partition.
     """
-    return len(isr) < len(replicas) - len(excused)
+    return [replica for replica in replicas if replica not in isr and replica not in adding]
 
 
 def runs_out_of_files(open_files: int, limit: int) -> bool:

@@ -21,6 +21,7 @@ from ottla.cluster.metrics.reports import offset_in
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.settings.log_settings import grows_without_limit
+from ottla.common.health_rules import out_of_sync
 
 RATE_S = 3
 """Rates cover at least this time."""
@@ -85,11 +86,13 @@ class StateReporter:
     def _replica(self, partition: Partition, before: list[float], followers: dict[int, FollowerLag]) -> ReplicaState:
         log, role, behind = partition.log, partition.role, {}
         if isinstance(role, LeaderState):
+            registered = self._node.metadata.image.partition(partition.topic, partition.identity.partition)
+            fallen_behind = out_of_sync(role.isr, role.replicas, registered.adding if registered else ())
             for node_id in role.replicas:
                 if progress := role.followers.get(node_id):
                     total = followers.get(node_id) or followers.setdefault(node_id, FollowerLag(role.node_id, node_id))
                     total.partitions += 1
-                    total.out_of_sync += node_id not in role.isr
+                    total.out_of_sync += node_id in fallen_behind
                     if progress.end_offset >= 0:
                         behind[node_id] = max(log.log_end_offset - progress.end_offset, 0)
                     if behind.get(node_id):

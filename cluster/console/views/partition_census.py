@@ -8,7 +8,7 @@ from ottla.cluster.console.history.observed_node import ObservedNode
 from ottla.cluster.console.views.problems import PartitionFaults
 from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.common.health_rules import WriteObstacle, is_under_replicated, write_obstacle
+from ottla.common.health_rules import WriteObstacle, out_of_sync, write_obstacle
 from ottla.kraft.metadata.image import MetadataImage
 
 
@@ -50,13 +50,14 @@ class PartitionCensus:
             totals.led[partition.leader] += 1
             totals.sizes[len(partition.target_replicas)] += 1
             totals.preferred[partition.preferred_leader] += 1
+            behind = out_of_sync(partition.isr, partition.replicas, partition.adding)
             for node_id in partition.replicas:
                 totals.replicas[node_id] += 1
-                totals.out_of_sync[node_id] += node_id not in partition.isr
+                totals.out_of_sync[node_id] += node_id in behind
             min_isr = self._node.follower.min_insync_replicas(topic.name)
             if obstacle := write_obstacle(partition.leader, partition.isr, partition.replicas, min_isr, full_disks):
                 refusing[obstacle][topic.name] += 1
-            elif is_under_replicated(partition.isr, partition.replicas, partition.adding):
+            elif behind:
                 under[topic.name] += 1
             elif hosts.surplus(partition.target_replicas):
                 shared[topic.name] += 1

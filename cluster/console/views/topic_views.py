@@ -27,7 +27,7 @@ from ottla.cluster.console.views.topic_responses import (
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_facts import total_lag
 from ottla.cluster.security.caller import Caller
-from ottla.common.health_rules import is_under_replicated
+from ottla.common.health_rules import out_of_sync
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import PartitionRegistration, TopicImage
 from ottla.kraft.metadata.partition_change import effective_min_isr
@@ -149,7 +149,7 @@ async def topic_summary(state: SurveyedCluster, topic: TopicImage, readers: Sequ
     reports = {node_id: report for node_id, node in state.nodes.items() if (report := node.topics.get(topic.name))}
     size_bytes = records = under_replicated = offline = reassigning = reported = 0
     async for number, partition in in_slices(topic.partitions.items()):
-        under_replicated += is_under_replicated(partition.isr, partition.replicas, partition.adding)
+        under_replicated += bool(out_of_sync(partition.isr, partition.replicas, partition.adding))
         offline += partition.leader < 0
         reassigning += partition.reassigning
         if partition.leader in reports and (leader := reports[partition.leader].replicas.get(number)):

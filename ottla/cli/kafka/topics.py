@@ -13,6 +13,7 @@ from ottla.cli.terminal import echo
 from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError
 from ottla.client.offsets import OffsetSpec
+from ottla.common.health_rules import out_of_sync
 from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2 as pb
 from ottla.wire.primitives import uuid_text
@@ -140,7 +141,7 @@ def _matches_filters(partition: Any, args: argparse.Namespace, minimum: int) -> 
     in_sync, minimum = len(partition.isr), min(minimum, len(partition.replicas))
     matches = True
     if args.under_replicated_partitions:
-        matches = in_sync < len(partition.replicas)
+        matches = bool(out_of_sync(partition.isr, partition.replicas, partition.adding_replicas))
     elif args.unavailable_partitions:
         matches = partition.leader_id < 0
     elif args.under_min_isr_partitions:

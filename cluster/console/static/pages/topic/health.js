@@ -6,7 +6,7 @@ import { html, useStore } from "../../ui/preact.js";
 
 /** Returns the tone of a topic that needs attention, or "". */
 export function topicTone({ offline, under_replicated, reassigning }) {
-  return offline ? "critical" : under_replicated > (reassigning ?? 0) ? "warning" : reassigning ? "accent" : "";
+  return offline ? "critical" : under_replicated ? "warning" : reassigning ? "accent" : "";
 }
 
 export function TopicHealth({ summary }) {
