@@ -2,18 +2,21 @@
 
 import json
 import subprocess
+import venv
 from pathlib import Path
 
 import pytest
 
 from ottla import __version__
+from tests.integration.operations.quickstart import follow_quickstart
 from tests.support.tracked import copy_tracked
 
 pytestmark = pytest.mark.level("nightly")
 
 BUILD_S = 600
 NAME = f"ottla-{__version__}"
-PACKAGES = {f"{NAME}-py3-none-any.whl", f"{NAME}.tar.gz", "constraints.txt"}
+WHEEL = f"{NAME}-py3-none-any.whl"
+PACKAGES = {WHEEL, f"{NAME}.tar.gz", "constraints.txt"}
 TRIMMED_LIBRARIES = """
 import zstandard
 from ottla.console_worker.messages.cel_filter import CelFilter
@@ -31,6 +34,14 @@ def run(folder: Path, *command: str, umask: int = 0o022) -> str:
 
 def verified_files(dist: Path) -> set[str]:
     return {line.removesuffix(": OK") for line in run(dist, "sha256sum", "--check", "SHA256SUMS").splitlines()}
+
+
+def released_image(checkout: Path) -> str:
+    """Build a release, load its image from the archive, and return its name."""
+    run(checkout, ".ci/release")
+    archive = f"{NAME}-image-{run(checkout, 'docker', 'version', '--format', '{{.Server.Arch}}').strip()}.tar.gz"
+    assert verified_files(checkout / "dist") == {*PACKAGES, archive}
+    return run(checkout, "docker", "load", "--quiet", "--input", f"dist/{archive}").split()[-1]
 
 
 @pytest.fixture
@@ -59,12 +70,26 @@ def test_uncommitted_changes_are_refused(checkout: Path) -> None:
         run(checkout, ".ci/release", "--no-image")
 
 
+def test_the_wheel_runs_the_demo_in_an_empty_folder(checkout: Path, tmp_path: Path) -> None:
+    run(checkout, ".ci/release", "--no-image")
+    programs, empty = tmp_path / "venv" / "bin", tmp_path / "empty"
+    venv.create(programs.parent, with_pip=True)
+    empty.mkdir()
+    # With PYTHONPATH, a checkout could supply what the wheel lacks.
+    alone = ("env", "-u", "PYTHONPATH")
+    run(checkout / "dist", *alone, f"{programs}/pip", "install", "--constraint", "constraints.txt", WHEEL)
+    assert "failover took" in run(empty, *alone, f"{programs}/ottla", "demo")
+    assert list(empty.iterdir()) == []
+
+
+@pytest.mark.needs("docker", "compose-v2")
+def test_the_image_runs_the_quickstart(checkout: Path) -> None:
+    follow_quickstart(checkout, released_image(checkout))
+
+
 @pytest.mark.needs("docker")
 def test_the_image_has_the_user_of_existing_volumes_and_working_libraries(checkout: Path) -> None:
-    run(checkout, ".ci/release")
-    archive = f"{NAME}-image-{run(checkout, 'docker', 'version', '--format', '{{.Server.Arch}}').strip()}.tar.gz"
-    assert verified_files(checkout / "dist") == {*PACKAGES, archive}
-    image = run(checkout, "docker", "load", "--quiet", "--input", f"dist/{archive}").split()[-1]
+    image = released_image(checkout)
     assert json.loads(run(checkout, "docker", "image", "inspect", image))[0]["Config"]["User"] == "999"
     start = ("docker", "run", "--rm", "--network", "none", "--entrypoint")
     assert run(checkout, *start, "id", image) == "uid=999(ottla) gid=999(ottla) groups=999(ottla),0(root)\n"
