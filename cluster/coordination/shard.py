@@ -33,6 +33,7 @@ from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, P
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition_state import LeaderState
 from ottla.common.callbacks import Callbacks
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
@@ -205,7 +206,9 @@ class CoordinatorShard[MachineT: CoordinatorStateMachine[Any]]:
 
         Raises NotCoordinatorError, also without a lease, and CoordinatorLoadInProgressError.
         """
-        if self.closed.is_set() or self.partition.leader_epoch != self.leader_epoch:
+        # A failed log ends the leadership within its epoch. The followers may have appends that this machine lacks.
+        role = self.partition.role
+        if self.closed.is_set() or not isinstance(role, LeaderState) or role.leader_epoch != self.leader_epoch:
             raise self._not_coordinator()
         if not self._served.has_lease:
             raise NotCoordinatorError(f"this node has an expired lease, so it cannot coordinate {self.partition.name}")

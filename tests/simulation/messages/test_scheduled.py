@@ -161,6 +161,22 @@ async def test_a_version_on_its_way_appears_and_leaves_its_successor(monkeypatch
         await s.until_values("first", "second")
 
 
+async def test_a_coordinator_whose_disk_fails_sends_nothing_that_its_followers_have_cancelled() -> None:
+    async with schedules() as s:
+        await s.admin.schedule(TOPIC, "n", b"unwanted", delay=1)
+        partition = s.shard.partition
+        s.cluster.node(partition.leader().node_id).disk.sync_seconds = 0.3, 0.3
+        await asyncio.sleep(0.9)
+        async with asyncio.TaskGroup() as tasks:
+            cancelling = tasks.create_task(s.admin.cancel_scheduled(TOPIC, "n"))
+            await asyncio.sleep(0.15)
+            assert partition.has_waiters
+            partition.went_offline(OSError("the sync has failed"))
+        assert cancelling.result().outcome == CANCELLED
+        await asyncio.sleep(5)
+        assert s.values == []
+
+
 async def test_repeats_change_nothing_after_a_failover_and_receipts_expire() -> None:
     async with schedules() as s:
         record = Record(value_text="cancelled")
