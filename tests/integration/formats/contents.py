@@ -28,6 +28,8 @@ METADATA_LEVELS = {
     "00612b3d": 6,
     "213537ca": 7,
     "7b7be208": 8,
+    "b8aa4223": 8,
+    "9f4f0f3a": 9,
 }
 """The commit that has written each archive, and its level, oldest first. Level 4 had two forms of backups.
 
@@ -73,3 +75,16 @@ POISON = JOBS[1]
 NACK_REASON = "NobodyHome"
 PROTOBUF_MESSAGE = "shop.Parcel"
 """The setting `console.protobuf.message` of the topic `parcels`."""
+
+# Since level 9.
+YEARLY, CRON, TIME_ZONE = "new year", "0 0 1 1 *", "Europe/Berlin"
+"""A schedule of the topic `alarms`. Its name is also its value."""
+ALARMS = (b"first", b"cancelled", b"third")
+"""One delayed request to that topic, of which the second record was cancelled."""
+CART, CART_STATE, CART_JOB, CART_TIMER = b"cleo", b"closed", b"charge", b"paid yet?"
+"""A key of the topic `carts` was changed together with a job and a timer for `alarms`."""
+EMAILS = (b"purged", b"waiting")
+"""The group `mailers` was purged between these two, and then limited and paused."""
+MAX_IN_PROGRESS = 7
+FRAMES, FIRST_FRAME = [b"%05d" % frame * 2000 for frame in range(50)], 40
+"""The topic `videos` was trimmed within its first segment, whose file then begins with a hole."""

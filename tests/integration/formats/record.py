@@ -29,6 +29,8 @@ from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 FOLDER = Path(__file__).parent
 CENTURY_MS = 100 * 365 * 24 * 3600 * 1000
+DELAY_S = 120
+"""The recording ends sooner, and a test of it need not wait long."""
 DELIVERY_COUNT_LIMIT = 2
 """Is set for the share group that gives up a record, so that few deliveries are needed."""
 SETTINGS = {
@@ -160,7 +162,7 @@ async def _records(cluster: LocalCluster) -> None:
                 await producer.send("prices", price.encode(), key=article.encode())
         for article, price in contents.PRICES.items():
             await producer.send("prices", price.encode(), key=article.encode())
-        await producer.send("reminders", contents.DELAYED.encode(), delay=120)
+        await producer.send("reminders", contents.DELAYED.encode(), delay=DELAY_S)
         await producer.flush()
         await admin.alter_client_quotas({"client-id": "shop"}, set_={"producer_byte_rate": contents.QUOTA})
         group = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_GROUP, name="billing")
@@ -254,6 +256,47 @@ def _pulled(cluster: LocalCluster) -> None:
         assert not stub.Acknowledge(settled, timeout=LIMIT_S).ack_lost
 
 
+async def _scheduled(cluster: LocalCluster) -> None:
+    async with ottla.Admin(cluster.bootstrap) as admin:
+        await admin.create_topic("alarms", partitions=1)
+        await admin.create_topic("carts", partitions=1, configs={"cleanup.policy": "compact"})
+        name = contents.YEARLY
+        await admin.schedule("alarms", name, name.encode(), cron=contents.CRON, time_zone=contents.TIME_ZONE)
+        async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
+            records = [log_pb2.Record(key=alarm, value=alarm) for alarm in contents.ALARMS]
+            request = messaging_pb2.PublishRequest(topic="alarms", records=records, delay_ms=DELAY_S * 1000)
+            await messaging_pb2_grpc.MessagingServiceStub(channel).Publish(request, timeout=LIMIT_S)
+        (unwanted,) = (await admin.list_scheduled("alarms", key=contents.ALARMS[1])).records
+        assert (await admin.cancel_scheduled("alarms", id_=unwanted.id)).cancelled == 1
+    change = ottla.Change(contents.CART_STATE).send("alarms", contents.CART_JOB)
+    async with ottla.State("carts", cluster.bootstrap) as carts:
+        await carts.update(contents.CART, lambda _: change.send("alarms", contents.CART_TIMER, delay=DELAY_S))
+
+
+async def _controlled(cluster: LocalCluster) -> None:
+    purged, waiting = contents.EMAILS
+    async with ottla.Admin(cluster.bootstrap) as admin, ottla.Producer(cluster.bootstrap) as producer:
+        await admin.create_topic("emails", partitions=1, configs={"retention.finished.ms": str(CENTURY_MS)})
+        async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
+            pull = messaging_pb2.PullRequest(group="mailers", topics=["emails"], max_wait_ms=1000)
+            await messaging_pb2_grpc.MessagingServiceStub(channel).Pull(pull, timeout=LIMIT_S)
+        await admin.pause_group("mailers")
+        await admin.limit_group("mailers", max_in_progress=contents.MAX_IN_PROGRESS)
+        await producer.send_and_wait("emails", purged)
+        await admin.purge_group("mailers", await admin.plan_purge("mailers"))
+        await producer.send_and_wait("emails", waiting)
+    await until(lambda: any(cluster.folder.glob("node*/finish-times")), "a node has noted what is finished")
+
+
+async def _trimmed(cluster: LocalCluster) -> None:
+    async with ottla.Admin(cluster.bootstrap) as admin, ottla.Producer(cluster.bootstrap) as producer:
+        await admin.create_topic("videos", partitions=1)
+        for frame in contents.FRAMES:
+            await producer.send_and_wait("videos", frame)
+        await admin.delete_records("videos", 0, contents.FIRST_FRAME)
+    await until(lambda: any(cluster.folder.glob("node*/videos-0/*-from*.log")), "a segment is cut")
+
+
 async def _restore_point(cluster: LocalCluster) -> None:
     async with ottla.Admin(cluster.bootstrap) as admin:
         await admin.create_restore_point(LIMIT_S)
@@ -280,7 +323,10 @@ def main() -> None:
             asyncio.run(_tiered(cluster))
             asyncio.run(_clicks(cluster))
             _cursor_with_keys(cluster)
+            asyncio.run(_controlled(cluster))
+            asyncio.run(_trimmed(cluster))
             asyncio.run(_records(cluster))
+            asyncio.run(_scheduled(cluster))
             _published(cluster)
             asyncio.run(_committed(cluster))
             _classic_member(cluster)

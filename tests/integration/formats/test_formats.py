@@ -298,3 +298,38 @@ def test_the_choice_of_defaults_and_the_message_of_a_topic_are_there(recorded: L
     with ottla.sync.Admin(recorded.bootstrap) as admin:
         values = {config.name: config.value for each in (all_brokers, topic) for config in admin.configs(each)}
     assert (values["cluster.defaults"], values["console.protobuf.message"]) == ("ottla", contents.PROTOBUF_MESSAGE)
+
+
+@since("9f4f0f3a")
+async def test_scheduled_records_appear_unless_they_were_cancelled(recorded: LocalCluster) -> None:
+    async with ottla.Consumer(recorded.bootstrap) as consumer:
+        values = await _values(consumer, "alarms", contents.CART_TIMER)
+    first, _, third = contents.ALARMS
+    once = [value for value in values if value != contents.YEARLY.encode()]
+    assert once == [contents.CART_JOB, first, third, contents.CART_TIMER]
+    async with ottla.Admin(recorded.bootstrap) as admin, ottla.State("carts", recorded.bootstrap) as carts:
+        (yearly,) = (await admin.list_scheduled("alarms", name=contents.YEARLY)).records
+        assert (yearly.cron, yearly.time_zone) == (contents.CRON, contents.TIME_ZONE)
+        assert await carts.get(contents.CART) == contents.CART_STATE
+
+
+@since("9f4f0f3a")
+def test_a_group_is_still_paused_limited_and_purged(recorded: LocalCluster) -> None:
+    with ottla.sync.Admin(recorded.bootstrap) as admin:
+        group = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_GROUP, name="mailers")
+        limit = {config.name: config.value for config in admin.configs(group)}["max.in.progress"]
+        assert limit == str(contents.MAX_IN_PROGRESS)
+        assert admin.resume_group("mailers") is not None
+    deadline_s = time.perf_counter() + LIMIT_S
+    with grpc.insecure_channel(recorded.nodes[0].grpc) as channel:
+        stub = messaging_pb2_grpc.MessagingServiceStub(channel)
+        request = messaging_pb2.PullRequest(group="mailers", topics=["emails"], max_records=10, max_wait_ms=1000)
+        while not (jobs := stub.Pull(request, timeout=LIMIT_S).records):
+            assert time.perf_counter() < deadline_s
+    assert [job.record.value for job in jobs] == [contents.EMAILS[1]]
+
+
+@since("9f4f0f3a")
+async def test_a_segment_that_was_cut_has_its_remaining_records(recorded: LocalCluster) -> None:
+    async with ottla.Consumer(recorded.bootstrap) as consumer:
+        assert await _values(consumer, "videos", contents.FRAMES[-1]) == contents.FRAMES[contents.FIRST_FRAME :]
