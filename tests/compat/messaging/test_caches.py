@@ -151,7 +151,7 @@ def test_caches_start_again_when_they_may_have_missed_a_tombstone(
                 while any(b"old" in keys_at(node.grpc, "rates") for node in cluster.nodes):
                     assert time.monotonic() < deadline_s, "the tombstone is not removed"
                     producer.send_and_wait("rates", b"2", key=b"new")
-                    # Each record begins a segment. On a busy host, compaction cannot merge them at any rate.
+                    # Each record begins a segment. Without a pause, a busy host makes them faster than it compacts.
                     time.sleep(1)
             until_exact(caches, {"new": "2"})
     assert all("may have removed tombstones" in errors(output) for output in caches)
