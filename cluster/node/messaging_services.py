@@ -67,7 +67,7 @@ class MessagingServices:
         shares = read_shares(broker.config)
         self.key_indexes = NodeIndexes(broker.node_id, shares.key_indexes_bytes)
         self.get_leader = GetLeader(partitions, admin, self.key_indexes)
-        self.gets = GetService(self.get_leader, rpc, admin, clock)
+        self.gets = GetService(self.get_leader, rpc, admin, clock, broker.lease)
         dependencies = ConsumerDependencies(
             incarnation=broker.incarnation,
             lease=broker.lease,

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff, timeout_on_change
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.messaging.keys.get_leader import GET_KEY, GetKey, GetLeader, KeyState
 from ottla.cluster.messaging.reading.cursor import Coverage, Cursor
 from ottla.cluster.peers.routes import Route
@@ -43,12 +44,15 @@ class KeyAnswer(NamedTuple):
 class GetService:
     """Finds the latest record of a key for a client of this node."""
 
-    def __init__(self, leader: GetLeader, peers: PeerRpc, metadata_view: MetadataView, clock: Clock) -> None:
+    def __init__(
+        self, leader: GetLeader, peers: PeerRpc, metadata_view: MetadataView, clock: Clock, lease: BrokerLease
+    ) -> None:
         """`leader` handles the partitions that this node leads."""
         self._peers = peers
         self._leaders = peers.register(GET_KEY, leader)
         self._metadata_view = metadata_view
         self._clock = clock
+        self._lease = lease
         self._large_answers = asyncio.Semaphore(CONCURRENT_LARGE)
 
     async def get(self, caller: Caller, topic: str, key: bytes, chosen: int | None, max_wait_s: float) -> KeyAnswer:
@@ -68,6 +72,9 @@ class GetService:
             raise OffsetNotAvailableError(f"the key's state is not known {error}") from None
 
     async def _attempt(self, caller: Caller, topic: str, key: bytes, chosen: int | None, timeout_s: float) -> KeyAnswer:
+        if self._lease.awaits_other_clocks:
+            # The age of a cursor decides whether a conflict may be with the request's own commit.
+            raise OffsetNotAvailableError("this node has just started, and has not compared its clock yet")
         began_ms = self._clock.wall_ms()
         count = len((await self._metadata_view.find_topic(topic, chosen or 0)).partitions)
         require_level(self._metadata_view.image.metadata_level, "Get")

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock
+from ottla.cluster.messaging.reading.cursor import parse_cursor
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.simulator.cluster import until
@@ -12,6 +13,7 @@ from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.delays import at, create_delays_topic, publish_once, publish_with_retries, request
 from tests.simulation.replicated_topic import replicated_topic
 from tests.simulation.test_clocks import DAY_MS, HOUR_MS, outage_with_a_wrong_clock
+from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
@@ -33,6 +35,20 @@ async def test_a_node_dates_no_record_before_it_has_compared_its_clock(days, del
         await asyncio.sleep(5.0)
         (record,) = await cluster.records(TOPIC)
         assert sent_ms + delay_ms <= record.timestamp_ms <= cluster.wall_ms()
+
+
+@pytest.mark.parametrize("days", [-30, 30])
+async def test_a_node_dates_no_cursor_of_get_before_it_has_compared_its_clock(days):
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.kill(3)
+        await cluster.until_in_sync(1, 2)
+        node = cluster.node(3)
+        node.clock_off_ms = days * DAY_MS
+        node.start()
+        await until(lambda: node.broker is not None, 5.0, "the start")
+        sent_ms = cluster.wall_ms()
+        answer = await node.broker.messaging.gets.get(ANYBODY, TOPIC, b"k", None, 10.0)
+        assert abs(parse_cursor(answer.cursor).synced_ms - sent_ms) < 10_000
 
 
 async def test_a_node_that_cannot_compare_its_clock_names_that_reason():
