@@ -143,7 +143,9 @@ def test_the_thread_of_standard_input_is_silent_when_a_command_ends_early(monkey
     monkeypatch.setattr(threading, "excepthook", errors.append)
 
     async def take_one():
-        assert await anext(reading.lines()) == [b"line"]
+        # Without a name, the generator would be closed at once, perhaps before the thread has filled its queue.
+        lines = reading.lines()
+        assert await anext(lines) == [b"line"]
         for _ in range(3):
             await asyncio.to_thread(read.acquire)
 
