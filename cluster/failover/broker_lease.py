@@ -70,6 +70,13 @@ FREQUENT_LAPSES, FREQUENT_LAPSES_MS = 3, 600_000
 """This many lapses within this time cause a warning, which is not repeated within that time."""
 
 
+class ClockNotComparedError(OttlaError):
+    """This node has just started, and its clock may be wrong."""
+
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+    retriable = True
+
+
 class _LeaseState(Enum):
     """The state that the callbacks have last reported."""
 
@@ -295,8 +302,15 @@ class BrokerLease:
     def _wants_fence(self) -> bool:
         return self._has_failed_log or self._is_metadata_behind or self.is_disk_stalled
 
+    async def until_clock_is_compared(self, timeout_s: float = LOST_CLUSTER_S) -> None:
+        """Wait until this node's clock may date records and cursors. Raises ClockNotComparedError."""
+        if self._awaits_other_clocks and not await wait_for_event(self.unfenced, timeout_s):
+            raise ClockNotComparedError(
+                "this node has just started, and has not compared its clock with its cluster's: try another node"
+            )
+
     @property
-    def awaits_other_clocks(self) -> bool:
+    def _awaits_other_clocks(self) -> bool:
         """Whether this broker stays fenced after its start, because it would date records by an unchecked clock."""
         if self._clock.is_compared or not self._fenced:
             return False
@@ -430,7 +444,7 @@ class BrokerLease:
             broker_epoch=self._incarnation.broker_epoch,
             metadata_offset=self._metadata.image.offset,
             wants_shutdown=self._leaving,
-            wants_fence=self._wants_fence or self.awaits_other_clocks,
+            wants_fence=self._wants_fence or self._awaits_other_clocks,
             full=self.is_disk_full,
             wall_ms=self._clock.shown_ms(),
             asks_to_stop=self._phase is _Phase.ASKING_TO_STOP,

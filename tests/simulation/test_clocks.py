@@ -21,12 +21,11 @@ from tests.simulation.brokers import TOPIC, connect_clients, create_topic, leade
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.topic_cluster import EXPIRE_AFTER_A_WEEK, numbered
+from tests.simulation.wrong_clocks import DAY_MS, HOUR_MS, outage_with_a_wrong_clock
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
 
-HOUR_MS = 3_600_000
-DAY_MS = 24 * HOUR_MS
 BATCHES = 30
 SEGMENTS = {"segment.bytes": "1048576"}
 
@@ -253,16 +252,6 @@ def test_setting_the_clocks_expires_nothing(nodes: int, days: int, monkeypatch: 
         await cluster.stop()
 
     simulate(run())
-
-
-async def outage_with_a_wrong_clock(cluster: ReplicatedTopic, days: int) -> None:
-    """All nodes lose power. Node 1 returns with a wrong clock, and node 3 stays down, so there is no majority."""
-    await cluster.kill(3)
-    await cluster.until_in_sync(1, 2)
-    await cluster.cut_power(1, 2)
-    cluster.node(1).clock_off_ms = days * DAY_MS
-    await cluster.start(1, 2)
-    await cluster.until_in_sync(1, 2)
 
 
 @pytest.mark.parametrize("days", [-30, 30])

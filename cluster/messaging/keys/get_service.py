@@ -72,9 +72,8 @@ class GetService:
             raise OffsetNotAvailableError(f"the key's state is not known {error}") from None
 
     async def _attempt(self, caller: Caller, topic: str, key: bytes, chosen: int | None, timeout_s: float) -> KeyAnswer:
-        if self._lease.awaits_other_clocks:
-            # The age of a cursor decides whether a conflict may be with the request's own commit.
-            raise OffsetNotAvailableError("this node has just started, and has not compared its clock yet")
+        # The age of a cursor decides whether a conflict may be with the request's own commit.
+        await self._lease.until_clock_is_compared(timeout_s)
         began_ms = self._clock.wall_ms()
         count = len((await self._metadata_view.find_topic(topic, chosen or 0)).partitions)
         require_level(self._metadata_view.image.metadata_level, "Get")

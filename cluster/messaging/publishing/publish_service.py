@@ -7,7 +7,7 @@ same leader, to the next one, and by the client to another node.
 from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 
-from ottla.cluster.failover.broker_lease import LOST_CLUSTER_S, BrokerLease
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.messaging.publishing.publish_leader import PUBLISH, PublishBatches, PublishLeader
 from ottla.cluster.messaging.publishing.rounds import (
     LEADER_SHARE,
@@ -25,7 +25,6 @@ from ottla.cluster.services.internal_topic_guard import check_not_internal
 from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.settings.log_settings import TopicSettings
 from ottla.common.commands import command_line
-from ottla.common.concurrency import wait_for_event
 from ottla.common.wording import counted
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
@@ -66,14 +65,11 @@ class PublishService:
         """Return the number of partitions of a topic that a client may publish to; with `original`, before it grew.
 
         `chosen` is the partition that the client has named. Afterwards, this node's clock may date the records. Raises
-        InternalTopicError, AuthorizationError, UnknownTopicError, NotCaughtUpError, PublishNotConfirmedError.
+        InternalTopicError, AuthorizationError, UnknownTopicError, NotCaughtUpError, ClockNotComparedError.
         """
         check_not_internal(topic)
         self._authorizer.authorize(caller, "Publish", TOPIC, topic)
-        if self._lease.awaits_other_clocks and not await wait_for_event(self._lease.unfenced, LOST_CLUSTER_S):
-            raise PublishNotConfirmedError(
-                "this node has just started, and has not compared its clock with its cluster's: try another node"
-            )
+        await self._lease.until_clock_is_compared()
         topic_image = await self._metadata_view.find_topic(topic, chosen)
         return (original and topic_image.original_partitions) or len(topic_image.partitions)
 

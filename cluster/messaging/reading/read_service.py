@@ -68,6 +68,8 @@ class ReadService:
         self._supervisor.check_open()
         # With stale metadata, the reader could miss a new partition, or take its end offset from a replaced leader.
         await self._node.metadata_view.confirm_metadata(ATTEMPT_S)
+        # The age of a cursor decides whether the reader may have missed a tombstone.
+        await self._node.lease.until_clock_is_compared()
         reader = await self._new_reader(options, self._node.metadata_view.image, max_queue_s)
         readers = self._readers.setdefault(options.topic, {})
         readers[reader] = None

@@ -1,4 +1,4 @@
-"""Delays and times to live at nodes that have started with a wrong clock."""
+"""Records, delays and cursors at nodes that have started with a wrong clock."""
 
 import asyncio
 
@@ -11,8 +11,9 @@ from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.simulator.cluster import until
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.delays import at, create_delays_topic, publish_once, publish_with_retries, request
+from tests.simulation.messages.readers import snapshot
 from tests.simulation.replicated_topic import replicated_topic
-from tests.simulation.test_clocks import DAY_MS, HOUR_MS, outage_with_a_wrong_clock
+from tests.simulation.wrong_clocks import DAY_MS, HOUR_MS, outage_with_a_wrong_clock, restart_with_a_wrong_clock
 from tests.support.callers import ANYBODY
 
 pytestmark = pytest.mark.virtual_time
@@ -23,15 +24,9 @@ pytestmark = pytest.mark.virtual_time
 async def test_a_node_dates_no_record_before_it_has_compared_its_clock(days, delay_ms):
     async with replicated_topic((1, 2, 3)) as cluster:
         await create_delays_topic(cluster)
-        await cluster.kill(3)
-        await cluster.until_in_sync(1, 2)
-        node = cluster.node(3)
-        node.clock_off_ms = days * DAY_MS
-        node.start()
-        await until(lambda: node.broker is not None, 5.0, "the start")
-        assert not node.broker.clock.is_compared
+        broker = await restart_with_a_wrong_clock(cluster, days)
         sent_ms = cluster.wall_ms()
-        await publish_once(node.broker, request("a", "a", delay_ms=delay_ms))
+        await publish_once(broker, request("a", "a", delay_ms=delay_ms))
         await asyncio.sleep(5.0)
         (record,) = await cluster.records(TOPIC)
         assert sent_ms + delay_ms <= record.timestamp_ms <= cluster.wall_ms()
@@ -40,15 +35,20 @@ async def test_a_node_dates_no_record_before_it_has_compared_its_clock(days, del
 @pytest.mark.parametrize("days", [-30, 30])
 async def test_a_node_dates_no_cursor_of_get_before_it_has_compared_its_clock(days):
     async with replicated_topic((1, 2, 3)) as cluster:
-        await cluster.kill(3)
-        await cluster.until_in_sync(1, 2)
-        node = cluster.node(3)
-        node.clock_off_ms = days * DAY_MS
-        node.start()
-        await until(lambda: node.broker is not None, 5.0, "the start")
+        broker = await restart_with_a_wrong_clock(cluster, days)
         sent_ms = cluster.wall_ms()
-        answer = await node.broker.messaging.gets.get(ANYBODY, TOPIC, b"k", None, 10.0)
+        answer = await broker.messaging.gets.get(ANYBODY, TOPIC, b"k", None, 10.0)
         assert abs(parse_cursor(answer.cursor).synced_ms - sent_ms) < 10_000
+
+
+@pytest.mark.parametrize("days", [-30, 30])
+async def test_a_node_dates_no_cursor_of_read_before_it_has_compared_its_clock(days):
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.fill(range(3))
+        await restart_with_a_wrong_clock(cluster, days)
+        sent_ms = cluster.wall_ms()
+        for response in (await snapshot(cluster, 3)).responses:
+            assert abs(parse_cursor(response.cursor).synced_ms - sent_ms) < 10_000
 
 
 async def test_a_node_that_cannot_compare_its_clock_names_that_reason():
