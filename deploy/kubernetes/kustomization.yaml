@@ -5,7 +5,7 @@ kind: Kustomization
 namespace: ottla
 resources: [base]
 images:
-  - {name: ottla, newName: registry.example.org/ottla, newTag: 0.6.0}
+  - {name: ottla, newName: registry.example.org/ottla, newTag: 0.7.0}
 # Before you lower the count, move the partitions off the last nodes.
 replicas:
   - {name: ottla, count: 3}

@@ -161,13 +161,13 @@ def test_a_drain_and_a_lost_machine_do_not_interrupt_writes(tmp_path: Path) -> N
 @in_own_namespaces
 def test_a_broken_image_stops_after_one_pod_and_a_good_one_repairs_it(tmp_path: Path) -> None:
     with installed_cluster(tmp_path) as cluster, nothing_lost(), no_write_refused(cluster):
-        cluster.follow("upgrading", {"0.7.0": BROKEN_TAG, "kubectl rollout status": "exit #"})
+        cluster.follow("upgrading", {"0.8.0": BROKEN_TAG, "kubectl rollout status": "exit #"})
         wait_until(lambda: cluster.kubelet.latest_worker("ottla-3").restarts >= 5, "the broken pod keeps restarting")
-        assert images(cluster) == ["0.6.0", "0.6.0", BROKEN_TAG]
+        assert images(cluster) == ["0.7.0", "0.7.0", BROKEN_TAG]
         assert [worker.name for worker in cluster.kubelet.workers.values() if worker.is_terminating] == ["ottla-3"]
 
         cluster.follow("upgrading")
-        assert images(cluster) == ["0.7.0"] * 3
+        assert images(cluster) == ["0.8.0"] * 3
 
 
 @in_own_namespaces
@@ -208,7 +208,7 @@ def test_a_rollout_and_a_drain_wait_for_a_node_that_catches_up(tmp_path: Path) -
             drain.result()
             cluster.run(f"kubectl uncordon {' '.join(MACHINES)}")
             rollout.result()
-        assert images(cluster) == ["0.7.0"] * 3
+        assert images(cluster) == ["0.8.0"] * 3
         assert {worker.exit_code for worker in cluster.kubelet.workers.values()} == {0, None}
         cluster.run("kubectl exec ottla-1 -- ottla cluster check --nodes 3 --wait 60s")
 
