@@ -346,7 +346,7 @@ class ClusterView:
             return stale
         if not self.has_reached_node and self.uses_network:
             await self._check_tls([each for each, error in failures.items() if MAYBE_TLS.search(error.details() or "")])
-        raise _no_broker(failures)
+        raise _no_broker(failures, has_reached_node=self.has_reached_node)
 
     async def _after_silence(self, failures: Mapping[str, grpc.aio.AioRpcError], began_s: float) -> list[str]:
         """Allow for a slow link, because no node has answered. Returns the addresses that are worth another attempt."""
@@ -467,7 +467,7 @@ def _listed(bootstrap: str | Sequence[str]) -> list[str]:
     return [part.strip() for part in parts if part.strip()]
 
 
-def _no_broker(failures: Mapping[str, grpc.aio.AioRpcError]) -> NoBrokerError:
+def _no_broker(failures: Mapping[str, grpc.aio.AioRpcError], *, has_reached_node: bool) -> NoBrokerError:
     """Return the error for a request that no node has served, from the last error of each address."""
     refusals = [f"{address} says: {error.details()}" for address, error in failures.items() if is_refusal(error)]
     silent: dict[str, list[str]] = {}
@@ -484,6 +484,8 @@ def _no_broker(failures: Mapping[str, grpc.aio.AioRpcError]) -> NoBrokerError:
             f"no broker responds ({causes}): the node advertises a name that its certificate lacks; add it to the "
             "certificate, or change advertised.listeners"
         )
+    if has_reached_node:
+        return NoBrokerError(f"no broker responds ({causes}): check that the nodes are up, and can be reached")
     return NoBrokerError(
         f"no broker responds ({causes}): check that the nodes are up and that these are gRPC addresses, not Kafka "
         "addresses; `ottla cluster check --wait 30s` waits for nodes that are still starting"

@@ -8,6 +8,7 @@ import grpc.aio
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError, refused
 from ottla.common.backoff import Backoff
+from ottla.common.wording import named_nodes
 from ottla.v1 import admin_pb2
 from ottla.v1 import groups_pb2 as pb
 
@@ -46,21 +47,22 @@ async def list_groups(view: ClusterView, states: Sequence[str], types: Sequence[
             lambda stub, timeout: stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), timeout=timeout)
         )
         groups: dict[str, pb.ListedGroup] = {}
-        absent: list[str] = []
+        absent: dict[int, NoBrokerError] = {}
         for node_id in sorted(broker.node_id for broker in cluster.brokers if not broker.fenced):
             try:
                 reply = await _groups_of(view, node_id, request)
             except NoBrokerError as error:
                 if await _may_coordinate(view, node_id):
-                    absent.append(f"node {node_id} ({error})")
+                    absent[node_id] = error
                 continue
             groups |= {group.group_id: group for group in reply.groups}
         if not absent:
             return [groups[group_id] for group_id in sorted(groups)]
         if loop.time() > deadline_s:
+            node_id, cause = next(iter(absent.items()))
             raise NoBrokerError(
-                f"the groups of {', '.join(absent)} are unknown: it does not respond, and no controller has moved "
-                "them to other nodes; `ottla quorum describe` shows whether voters are missing"
+                f"the groups of {named_nodes(absent)} are unknown, and no controller has moved them to other nodes: "
+                f"`ottla quorum describe` shows whether voters are missing. At node {node_id}, {cause}"
             )
         await asyncio.sleep(PAUSE_S)
 

@@ -316,5 +316,6 @@ def test_groups_are_listed_whole_or_not_at_all(own_cluster: LocalCluster) -> Non
     own_cluster.kill(1)
     assert asyncio.run(listed()) == []
     own_cluster.kill(2)
-    with pytest.raises(NoBrokerError, match="the groups of node"):
+    with pytest.raises(NoBrokerError, match="the groups of node") as refusal:
         asyncio.run(listed())
+    assert "Kafka addresses" not in str(refusal.value)
