@@ -376,3 +376,14 @@ def test_the_load_is_offered_only_with_the_rights_on_its_topic(api, tab):
     click(visit(tab, user, "/lab"), "Start the load")
     expect(page.locator(".lab-load")).to_contain_text("0 failed")
     expect(visit(tab, user, "/topics/ottla-lab").locator(".readers")).to_contain_text("No group that you may describe")
+
+
+def test_an_empty_list_of_topics_claims_only_what_is_known(api, tab):
+    user = add_user(api, "watcher", allowing_acls("User:watcher", ["read"], TOPIC, "watched.jobs.retry-log"))
+    tab.expects_failed_requests = True
+    tab.page.route("**/rights*", lambda route: route.abort())
+    empty = visit(tab, user, "/topics").locator(".empty")
+    expect(empty).to_have_text("There is no topic that you may describe.")
+    with Admin(api.cluster.admin_access()) as admin:
+        admin.create_topic("watched.jobs.retry-log")
+    expect(empty).to_contain_text("The list has only internal topics.")

@@ -299,6 +299,11 @@ def test_a_download_says_that_its_limit_leaves_records_out(node: LocalCluster, t
     with tab.page.expect_download() as download:
         dialog.get_by_role("button", name="Download").click()
     assert download.value.path().read_bytes().count(b"\n") == 100_500
+    tab.visit(node.nodes[0].http, "/topics/many/messages?text=absent")
+    expect(tab.page.locator(".list-status")).to_have_text("0 matches in 100,500 records")
+    button(tab, "Download").click()
+    expect(dialog.get_by_label("At most")).to_have_value("100000")
+    expect(dialog.get_by_role("status")).to_have_count(0)
 
 
 @pytest.mark.needs("chromium")

@@ -54,4 +54,14 @@ def test_records_are_labeled_and_a_waiting_group_names_the_transaction(cluster: 
             with page.expect_response("**/tail?*"):
                 page.get_by_text("Live tail").click()
             tx.send("orders", b"date")
-        expect(values).to_have_text(["date", "Pending cherry", "Aborted banana", "apple"])
+        expect(values).to_have_text(["date", "cherry", "Aborted banana", "apple"])
+        with suppress(KeyError), producer.transaction() as tx:
+            tx.send("orders", b"elder").result()
+            tab.visit(address, "/topics/orders/messages")
+            # The markers have offsets, too.
+            expect(page.locator(".list-status")).to_have_text("5 of 5 records")
+            page.get_by_text("Live tail").click()
+            expect(page.locator(".list-status")).to_contain_text("Waiting for a transaction")
+            expect(values.first).to_have_text("Pending elder")
+            raise KeyError
+        expect(values.first).to_have_text("Aborted elder")

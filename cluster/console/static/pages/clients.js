@@ -24,6 +24,7 @@ const MEANINGS = {
   CLUSTER_AUTHORIZATION_FAILED: "No ACL allows the request.",
   TOPIC_ALREADY_EXISTS: "A client tried to create an existing topic.",
   GROUP_ID_NOT_FOUND: "The group does not exist, or is new.",
+  RESOURCE_NOT_FOUND: "A client asked for something that does not exist, such as a user before creating it.",
   NOT_COORDINATOR: "The coordinator has changed; clients retry.",
   COORDINATOR_NOT_AVAILABLE: "The coordinator was not ready; clients retry.",
   COORDINATOR_LOAD_IN_PROGRESS: "The coordinator was not ready; clients retry.",

@@ -27,13 +27,13 @@ const OUTAGE_COLUMNS = [
   { key: "duration", label: "Duration", numeric: true, cell: (row) => (row.ended_ms ? duration(row.ended_ms - row.began_ms) : html`began <${Ago} ms=${row.began_ms} />`) },
 ];
 
-function Selected({ failover }) {
+function Selected({ failover, isPartial }) {
   const { began_ms, new_leaders_after_ms, record_wait_ms, moved, leaderless, errors } = failover;
   const refused = Object.values(errors).reduce((sum, count) => sum + count, 0);
   return html`<${Stats}>
       <${Stat} label="New leaders after" value=${duration(new_leaders_after_ms)} note="${failover.trigger === "unknown" ? "unknown; " : ""}partitions moved: ${number(moved)}" />
       <${Stat} label="Wait for the next record" value=${duration(record_wait_ms)} note="includes the time in which producers sent nothing" />
-      <${Stat} label="Refused batches" value=${number(refused)} note="producers retry them" />
+      <${Stat} label="Refused batches" value=${number(refused)} note="${isPartial ? "by the nodes that respond; " : ""}producers retry them" />
       ${leaderless > 0 && html`<${Stat} label="Left without a leader" value=${number(leaderless)} tone="critical" />`}
     <//>
     <${Card} title=${failoverTitle(failover)} note=${dateTime(began_ms, { millis: true })}>
@@ -63,7 +63,7 @@ export default function Failovers() {
           <${Table} fixed label="Outages" columns=${OUTAGE_COLUMNS} rows=${outages} rowKey=${(row) => row.began_ms} rowTone=${(row) => !row.ended_ms && "critical"} />
         <//>`}
         ${id && !selected && html`<${Notice} tone="warning" title="This failover is no longer in the nodes' history." />`}
-        ${selected && html`<${Selected} failover=${selected} />`}
+        ${selected && html`<${Selected} failover=${selected} isPartial=${missing_nodes.length > 0} />`}
         ${failovers.length
           ? html`<${Card} title="Latest failovers" flush>
               <${Table} label="Latest failovers" columns=${COLUMNS} rows=${failovers} rowKey=${(row) => row.id}

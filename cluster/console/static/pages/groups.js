@@ -55,7 +55,7 @@ function GroupTable({ groups, unknown }) {
   const [{ q = "" }] = useQuery();
   const text = q.trim().toLowerCase();
   const rows = useMemo(() => groups.filter((each) => [each.group, ...each.topics].some((name) => name.toLowerCase().includes(text))), [groups, text]);
-  const maySeeAll = useRights({ group: "*" })("DescribeGroups") !== false;
+  const maySeeAll = useRights({ group: "*" })("DescribeGroups");
   const empty = groups.length
     ? html`<${Empty} title="No group matches." unknown=${unknown} />`
     : html`<${Empty} title=${maySeeAll ? "There are no groups yet." : "There is no group that you may describe."} unknown=${unknown} command="ottla consume orders --group billing">A group exists as soon as a consumer joins it.<//>`;

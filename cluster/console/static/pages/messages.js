@@ -65,8 +65,10 @@ function Progress({ list, state, isLive, hasConditions }) {
       <i class=${isLive && tail === "connected" ? "live-dot on" : "live-dot"} />${isLive ? TAIL_LABELS[tail] : "Paused"}: ${plural(received, "new record")}
     </span>`;
   }
+  // The search counts offsets, among them markers and what compaction has removed.
+  const total = last.positions ? last.total : rows.length;
   return html`<span class="muted list-status" role="status">
-    ${isCancelled && "Cancelled: "}${hasConditions ? describeMatches(state) : `${number(rows.length)} of ${plural(last.total, "record")}`}
+    ${isCancelled && "Cancelled: "}${hasConditions ? describeMatches(state) : `${number(rows.length)} of ${plural(total, "record")}`}
     ${leavesOut(last) && "; others were not read"}
   </span>`;
 }

@@ -69,7 +69,8 @@ async function extentOf({ base, selection }) {
 /** Says beforehand what the file may lack. Closing it stops the download. */
 export function DownloadDialog({ topic, list, onClose }) {
   const { base, selection } = list;
-  const [extent, setExtent] = useState(list.state.value.last);
+  const { last, rows } = list.state.value;
+  const [extent, setExtent] = useState(last);
   const [limit, setLimit] = useState("100000");
   const scheduled = useScheduledCount(topic);
   const [format, setFormat] = useState("jsonl");
@@ -78,7 +79,8 @@ export function DownloadDialog({ topic, list, onClose }) {
   const stopped = (error) => (abort.signal.aborted ? toast("Stopped. No file was saved.", "warning") : Promise.reject(error));
   // An import must get the records of a key in their order.
   const order = format === "jsonl" ? "oldest" : selection.order;
-  const isCut = ({ total }) => limit > 0 && total > limit;
+  // A finished search knows how many of its records match.
+  const isCut = ({ total }) => limit > 0 && (!last.positions && total === last.total ? rows.length : total) > limit;
   async function download(values) {
     const present = await extentOf(list);
     setExtent(present);

@@ -8,6 +8,8 @@ const RECONNECT_MS = 2000;
 /** A tail sends four events a second. */
 const SILENCE_MS = 5000;
 const GIVE_UP_MS = 30_000;
+const RELABEL_MS = 2000;
+const SEARCH_LIMIT_MAX = 1000;
 const EMPTY = { rows: [], held: 0, received: 0, skipped: 0, isSearching: true, tail: "connecting", transactions: [] };
 const hasProblems = (problems) => problems.unreadable > 0 || Object.keys(problems.filter_failures).length > 0;
 
@@ -98,6 +100,7 @@ export class MessageList {
     const abort = new AbortController();
     this.#change({ tail: "connecting" });
     this.#runTail(abort.signal);
+    this.#relabelPending(abort.signal);
     return () => abort.abort();
   }
 
@@ -110,6 +113,33 @@ export class MessageList {
       this.#change({ error, tail: isFinal ? "ended" : "disconnected" });
       if (isFinal) return;
       await new Promise((done) => setTimeout(done, RECONNECT_MS));
+    }
+  }
+
+  /** The tail begins behind the search's pending records, so it does not tell how their transactions end. */
+  async #relabelPending(signal) {
+    while (!signal.aborted) {
+      const { rows, tail, transactions } = this.state.value;
+      const isDue = (row) => row.transaction === "pending" && !transactions.some((each) => each.partition === row.partition && each.offset <= row.offset);
+      if (["connected", "held"].includes(tail)) {
+        for (const [partition, pending] of Map.groupBy(rows.filter(isDue), (row) => row.partition)) await this.#relabel(partition, pending, signal);
+      }
+      await new Promise((done) => setTimeout(done, RELABEL_MS));
+    }
+  }
+
+  async #relabel(partition, pending, signal) {
+    const offsets = pending.map((row) => row.offset);
+    const range = { partitions: partition, from_offset: Math.min(...offsets), to_offset: Math.max(...offsets), order: "oldest", limit: SEARCH_LIMIT_MAX };
+    try {
+      for await (const { records } of stream("GET", withQuery(this.base, { ...this.selection, ...range }), null, signal)) {
+        const current = new Map(records.map((row) => [row.offset, row]));
+        this.#change({ rows: this.state.value.rows.map((row) => (row.partition === partition && current.get(row.offset)) || row) });
+      }
+    } catch (error) {
+      if (signal.aborted) return;
+      this.#change({ error });
+      if (!(error instanceof ApiError)) throw error;
     }
   }
 

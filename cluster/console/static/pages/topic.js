@@ -58,7 +58,7 @@ function History({ topic }) {
 }
 
 function Readers({ topic, groups, unknown }) {
-  const maySeeAll = useRights({ group: "*" })("DescribeGroups") !== false;
+  const maySeeAll = useRights({ group: "*" })("DescribeGroups");
   const empty = html`<${Empty} title="No group ${maySeeAll ? "" : "that you may describe "}has offsets in this topic." unknown=${unknown} command=${commandLine("ottla consume {} --group my-group", topic)} />`;
   return html`<${Card} title="Groups that read it" flush>
     <div class="readers">

@@ -76,7 +76,7 @@ function CreateTopic({ defaults, onClose }) {
   <//>`;
 }
 
-function TopicTable({ topics }) {
+function TopicTable({ topics, mayCreate }) {
   const [{ q = "", internal, unhealthy }, setQuery] = useQuery();
   const rows = useMemo(() => {
     const text = q.trim().toLowerCase();
@@ -84,11 +84,12 @@ function TopicTable({ topics }) {
     const isWanted = (each) => topicTone(each) || (!unhealthy && (internal || !each.internal));
     return topics.filter((each) => isWanted(each) && each.name.toLowerCase().includes(text));
   }, [topics, q, internal, unhealthy]);
-  const maySeeAll = useRights({ topic: "*" })("Metadata") !== false;
+  const maySeeAll = useRights({ topic: "*" })("Metadata");
   const toggle = (name) => (event) => setQuery({ [name]: event.target.checked && "1" });
+  const none = topics.length ? "The list has only internal topics." : maySeeAll ? "There are no topics yet." : "There is no topic that you may describe.";
   const empty = q || unhealthy
     ? html`<${Empty} title="No topic matches." />`
-    : html`<${Empty} title=${maySeeAll ? "There are no topics yet." : "There is no topic that you may describe."} command="ottla topics create orders --partitions 6" />`;
+    : html`<${Empty} title=${none} command=${mayCreate && "ottla topics create orders --partitions 6"} />`;
   return html`<div class="row toolbar">
       <${Search} label="Filter topics" />
       <${Check} label="Only with problems" checked=${!!unhealthy} onChange=${toggle("unhealthy")} />
@@ -108,7 +109,7 @@ export default function Topics() {
   return html`<${Page} title="Topics" actions=${create}>
     <${Loaded} result=${list}>
       ${({ topics, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes}>Some figures are unknown.<//>
-        <${TopicTable} topics=${topics} />`}
+        <${TopicTable} topics=${topics} mayCreate=${may("CreateTopics")} />`}
     <//>
   <//>`;
 }
