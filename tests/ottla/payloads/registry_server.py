@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qs, unquote, urlsplit
 
 NOT_FOUND = {"error_code": 40403, "message": "Schema not found"}
 
@@ -65,7 +65,7 @@ class RegistryServer(ThreadingHTTPServer):
 
     def _formatted(self, schema: dict[str, Any], query: str) -> tuple[int, Any]:
         """Return .proto text unless the descriptor is requested. Only Protobuf schemas have one (as in Redpanda)."""
-        wanted = query == "format=serialized"
+        wanted = parse_qs(query).get("format") == ["serialized"]
         if schema.get("schemaType") == "PROTOBUF":
             return 200, schema if wanted else {**schema, "schema": 'syntax = "proto3"; ...'}
         return (501, {"message": "Unsupported format"}) if wanted else (200, schema)
