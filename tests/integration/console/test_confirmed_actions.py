@@ -379,7 +379,7 @@ def test_the_load_is_offered_only_with_the_rights_on_its_topic(api, tab):
 
 
 def test_an_empty_list_of_topics_claims_only_what_is_known(api, tab):
-    user = add_user(api, "watcher", allowing_acls("User:watcher", ["read"], TOPIC, "watched.jobs.retry-log"))
+    user = add_user(api, "retry-reader", allowing_acls("User:retry-reader", ["read"], TOPIC, "watched.jobs.retry-log"))
     tab.expects_failed_requests = True
     tab.page.route("**/rights*", lambda route: route.abort())
     empty = visit(tab, user, "/topics").locator(".empty")
