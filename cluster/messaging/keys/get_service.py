@@ -72,8 +72,9 @@ class GetService:
             raise OffsetNotAvailableError(f"the key's state is not known {error}") from None
 
     async def _attempt(self, caller: Caller, topic: str, key: bytes, chosen: int | None, timeout_s: float) -> KeyAnswer:
-        # The age of a cursor decides whether a conflict may be with the request's own commit.
-        await self._lease.until_clock_is_compared(timeout_s)
+        # The age of a cursor decides whether a conflict may be with the request's own commit. The next
+        # attempt checks again: a wait here would come on top of the time that the leader gets.
+        await self._lease.until_clock_is_compared(timeout_s=0)
         began_ms = self._clock.wall_ms()
         count = len((await self._metadata_view.find_topic(topic, chosen or 0)).partitions)
         require_level(self._metadata_view.image.metadata_level, "Get")
