@@ -77,13 +77,13 @@ def check_proto_in_steps(body: Body, kind: type[Message]) -> Iterator[None]:
 
 
 def _estimate(body: Body, kind: Descriptor) -> int:
-    """Return a number that the items cannot exceed."""
+    """Return a number that the items cannot exceed. One pass: a count for each mark would hold the loop."""
     marks = _first_bytes(kind)
-    return len(body) if marks is None else sum(map(body.count, marks))
+    return len(body) if marks is None else len(body) - len(body.translate(None, marks))
 
 
 @cache
-def _first_bytes(kind: Descriptor) -> frozenset[int] | None:
+def _first_bytes(kind: Descriptor) -> bytes | None:
     """Return the bytes with which an item can begin. None means any: the entries of a packed list have no tags."""
     marks: set[int] = set()
     messages = [_items_by_tag(kind)]
@@ -94,7 +94,7 @@ def _first_bytes(kind: Descriptor) -> frozenset[int] | None:
             # A decoder also accepts a tag that is padded with further bytes.
             marks.update((tag, tag | 128) if tag < 128 else (tag & 127 | 128,))
             messages.append(item.inner or {})
-    return frozenset(marks)
+    return bytes(marks)
 
 
 @cache
