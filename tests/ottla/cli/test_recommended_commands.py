@@ -102,6 +102,7 @@ COMMANDS = {
     "ottla topics list --long": "ottla topics list --long",
     "ottla topics list": "ottla topics list",
     "ottla topics delete {}": "ottla topics delete orders",
+    "ottla topics trace {} KEY": "ottla topics trace seats A12",
     "ottla topics copy {} NEW --partitions {}": "ottla topics copy orders NEW --partitions 6",
     "ottla topics copy {} NEW --by-key": "ottla topics copy orders NEW --by-key",
     "ottla topics alter {} --partitions {}": ("ottla topics alter orders --partitions 3"),
