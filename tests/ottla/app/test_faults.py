@@ -11,7 +11,7 @@ import pytest
 from ottla import App, DeadLetter, DeadLetters, Exponential, Message, Retry
 from ottla.test_cluster.cluster import Cluster
 from tests.support.seeds import seeds
-from tests.support.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 KEYS, RECORDS = 20, 600
 QUICK = Retry(attempts=1000, backoff=Exponential("20ms", "200ms"), in_memory=2, outage_timeout="0s")
@@ -70,7 +70,9 @@ DEAD_LETTERS = 10_000
 
 
 @pytest.mark.level("nightly")
+@pytest.mark.ottla(settings=LONG_LEASE)
 def test_dead_letters_return_once_although_their_redrive_is_killed(ottla_cluster: Cluster) -> None:
+    """After an outage a worker may repeat records, which would look like a second redrive. So there must be none."""
     topic, group, fixed = ottla_cluster.topic(partitions=3), ottla_cluster.group(), False
     handled: Counter[bytes | None] = Counter()
     app = App(group, bootstrap=ottla_cluster.grpc)
