@@ -38,6 +38,7 @@ NIGHTLY = {
     "processes": r"integration/",
     "commands": r"ottla/cli/",
     "backlogs": r"simulation/messages/",
+    "packaging": r"packaging/",
     "other-tests": r"",
 }
 """A test of the level `nightly` belongs to the first stage whose pattern matches its id below tests/."""
