@@ -12,6 +12,7 @@ from ottla.client.json_records import decode
 from ottla.sync import Admin, Producer
 from tests.integration.conftest import running
 from tests.integration.console.test_messages import button, create_topic, rows
+from tests.integration.console.threads import run_in_thread
 from tests.needs import only_with
 from tests.ottla.payloads.registry_server import registry
 
@@ -32,6 +33,11 @@ def cluster(tmp_path_factory):
             "console.schema.registry.url": server.url,
         }
         yield from running(tmp_path_factory.mktemp("records"), settings)
+
+
+@pytest.fixture(autouse=True)
+def all_nodes_run(cluster):
+    run_in_thread(cluster.up())
 
 
 def send(cluster, topic, values, **options):
