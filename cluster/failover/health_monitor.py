@@ -162,16 +162,17 @@ class HealthMonitor:
             await asyncio.sleep(SAMPLE_MS / 1000)
             self._was_reading.append(self._replicas.reads_last_batches())
             connecting = self._replicas.connecting_followers()
-            async for partition in in_slices(list(self._replicas.partitions.values())):
+            # Without a lease this node may lead nothing by now, so its waits say nothing about the others. The earlier
+            # samples still count: the link that makes followers late can also cost the lease for some seconds.
+            partitions = list(self._replicas.partitions.values()) if self._lease.holds else []
+            async for partition in in_slices(partitions):
                 if isinstance(state := partition.role, LeaderState):
                     end_offset = partition.log.log_end_offset
                     if state.high_watermark < end_offset or len(state.isr) < len(state.replicas):
                         late_replicas.note_partition(
                             partition.identity, state, end_offset, connecting, has_waiters=partition.has_waiters
                         )
-            # Without a lease this node may lead nothing by now, so its waits say nothing about the others.
-            brokers = self._metadata.image.brokers if self._lease.holds else {}
-            running = [node_id for node_id, broker in brokers.items() if broker.eligible]
+            running = [node_id for node_id, broker in self._metadata.image.brokers.items() if broker.eligible]
             late_replicas.end_sample(running, self._replicas.take_acked_bytes())
 
     def _is_live_peer(self, node_id: int) -> bool:

@@ -18,6 +18,7 @@ from ottla.client.errors import NoBrokerError
 from ottla.client.producer import Producer
 from ottla.client.repair import scrub_cluster
 from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.services.fetch import FetchClient, FetchPosition
 from ottla.cluster.services.produce import ACKS_LEADER, PartitionBatches
 from ottla.kraft.metadata.degradation import Degradation, Reason
@@ -323,6 +324,22 @@ async def test_a_leader_is_replaced_although_its_links_drop_the_metadata_that_sa
         cluster.impair_links([victim], "mtu", 1400)
         assert 0 < await cluster.seconds_until_fast(30, size=20_000) <= RECOVERY_S
         assert victim not in cluster.partition().isr
+
+
+async def test_a_leader_remembers_its_late_followers_while_its_lease_lapses(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, "leader")
+        broker = cluster.node(victim).broker
+        assert broker is not None
+        cluster.impair_links([victim], "mtu", 1400)
+        writing = asyncio.ensure_future(cluster.seconds_until_fast(20, size=20_000))
+        await asyncio.sleep(3.0)
+        # As when the links drop the answers to its heartbeats: it does not serve, but is not fenced either.
+        with monkeypatch.context() as lapse:
+            holds = BrokerLease.holds.fget
+            lapse.setattr(BrokerLease, "holds", property(lambda lease: lease is not broker.lease and holds(lease)))
+            await asyncio.sleep(3.5)
+        assert 6.5 < await writing <= RECOVERY_S
 
 
 @pytest.mark.parametrize("leaders", [1, pytest.param(2, marks=CI)])
