@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from uuid import UUID
 
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.log_access.batch_read import READ_BYTES, WAIT_MS, BatchRead
 from ottla.cluster.messaging.log_access.batch_unpacker import BatchUnpacker
@@ -57,6 +58,7 @@ class NodeLogReader:
         """Has the records from `position` to `_next`, which are read but not returned yet."""
         self._end: int | None = None
         """The last stable offset at the latest read; -1 if the leader has not reported it."""
+        self._yield_budget = YieldBudget()
 
     @property
     def is_at_end(self) -> bool:
@@ -66,6 +68,9 @@ class NodeLogReader:
     async def read(self) -> Sequence[Record]:
         """Return the next records, as soon as there are any. Raises OttlaError when the topic was deleted."""
         while True:
+            if not self.is_at_end:
+                # A cached log never suspends its reader, and a node may load hundreds of them at once.
+                await self._yield_budget.pause()
             if records := await self.advance():
                 return records
 

@@ -14,7 +14,7 @@ from ottla.cluster.messaging.log_access.partition_leader_client import DeleteRec
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.common.cpu_threads import run_in_cpu_thread
-from ottla.common.rounds import yield_to_loop
+from ottla.common.rounds import SMALL_SHARE, yield_to_loop
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.records.compression import Compression
@@ -133,6 +133,8 @@ class NodeLogs:
         They come from the leader: a follower may not know yet that a record is committed.
         """
         while True:
+            # A cached log on this node answers at once, and hundreds of partitions may have retries that are due.
+            await yield_to_loop(SMALL_SHARE)
             if self._lost is not None:
                 await self._lost.until_readable(topic, partition, offset)
             try:

@@ -1,4 +1,4 @@
-"""A partition is truncated or recreated while it is being read."""
+"""A partition is long, idle, truncated or recreated while it is being read."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,12 +9,15 @@ import pytest
 
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.messaging.consumers.node_log_reader import LogTruncatedError, NodeLogReader
+from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.log_access.batch_read import WAIT_MS
 from ottla.cluster.messaging.log_access.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadBatches
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.common.callbacks import Callbacks
 from ottla.errors import ErrorCode, OttlaError
+from ottla.records.record import BatchBuilder
 from ottla.simulator.loop import simulate
+from tests.support.loop_iterations import count_iterations
 
 
 class OutOfRangeError(OttlaError):
@@ -128,3 +131,44 @@ def test_a_tail_asks_the_leader_soon_when_its_replica_falls_behind() -> None:
 def test_an_append_without_a_notification_is_seen_soon() -> None:
     silently = ends_after_s(lambda node: node.replica.append(told=False), InterruptedError)
     assert 0 < silently <= WAIT_MS / 1000 + 0.1
+
+
+def batch_at(offset: int) -> bytes:
+    builder = BatchBuilder()
+    builder.append(0, None, None)
+    return builder.build(base_offset=offset)
+
+
+class CachedNode(Node):
+    """It leads a long log that is in the page cache, so no read suspends."""
+
+    def read(self, _caller: object, request: FetchPosition, *_: object, **_kwargs: object) -> Fetched:
+        batches = memoryview(batch_at(request.offset))
+        return Fetched("t", 0, None, batches=batches, next_offset=request.offset + 1, last_stable_offset=1_000_000)
+
+    async def call(self, question: ReadBatches, _timeout_s: float = 0) -> LeaderAnswer:
+        return LeaderAnswer(batches=batch_at(question.offset))
+
+
+async def follow(logs: NodeLogs, partition: int, end: int) -> None:
+    reader = logs.follow("t", partition, 0)
+    while reader.position < end:
+        await reader.read()
+
+
+async def look_up(logs: NodeLogs, partition: int, end: int) -> None:
+    for offset in range(end):
+        await logs.read("t", partition, offset)
+
+
+@pytest.mark.parametrize("read", [follow, look_up])
+@pytest.mark.parametrize(("partitions", "end"), [(1, 10_000), (100, 100)])
+async def test_long_logs_are_read_in_turn_with_other_work(read, partitions: int, end: int) -> None:
+    """A node that reads hundreds of retry logs without a pause loses its lease, and then must read them again."""
+    logs = NodeLogs(CachedNode())
+
+    async def read_all() -> None:
+        await asyncio.gather(*(read(logs, partition, end) for partition in range(partitions)))
+
+    _, iterations = await count_iterations(read_all())
+    assert iterations > 50
