@@ -10,7 +10,18 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser
 
+from ottla.local.cluster import LocalCluster
+from tests.integration.console.secure_console import SecureConsole
 from tests.integration.console.tab import ConsoleTab, launched_browser
+from tests.integration.console.threads import run_in_thread
+
+
+def pytest_runtest_call(item: pytest.Function) -> None:
+    """Start the nodes that another test has ended: a pytest worker may take over earlier tests after later ones."""
+    for fixture in item.funcargs.values():
+        match fixture:
+            case SecureConsole(cluster=cluster) | (LocalCluster() as cluster):
+                run_in_thread(cluster.up())
 
 
 @pytest.fixture(scope="module")

@@ -39,12 +39,6 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     yield from running(tmp_path_factory.mktemp("lab"), {"leader.imbalance.check.interval.seconds": "1"})
 
 
-@pytest.fixture(autouse=True)
-def all_nodes_run(lab: LocalCluster) -> None:
-    """Start the nodes that a test has ended: a pytest worker may take over earlier tests after later ones."""
-    run_in_thread(lab.up())
-
-
 def ask_api(node: LocalNode, path: str, body: object = None) -> Any:
     data = None if body is None else json.dumps(body).encode()
     request = Request(f"{node.http_url}/api/v1{path}", data, {"Content-Type": "application/json"})

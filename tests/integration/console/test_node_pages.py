@@ -12,7 +12,6 @@ from playwright.sync_api import expect
 from ottla.cluster.console.views.client_loads import LISTED_MAX
 from tests.integration.conftest import running
 from tests.integration.console.test_lab_page import ask_api, card
-from tests.integration.console.threads import run_in_thread
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
@@ -23,11 +22,6 @@ def cluster(tmp_path_factory):
     for started in running(tmp_path_factory.mktemp("nodes"), {}):
         ask_api(started.nodes[0], "/topics", {"topic": "orders", "partitions": 24})
         yield started
-
-
-@pytest.fixture(autouse=True)
-def all_nodes_run(cluster):
-    run_in_thread(cluster.up())
 
 
 def ottla(cluster, *words):

@@ -20,7 +20,6 @@ from ottla.test_cluster.waiting import ConditionWait
 from ottla.v1 import admin_pb2 as pb
 from tests.integration.console.secure_console import PASSWORD, SecureConsole, running_secure_console
 from tests.integration.console.tab import ConsoleTab
-from tests.integration.console.threads import run_in_thread
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
@@ -82,12 +81,6 @@ def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureConsole]
 @pytest.fixture(scope="module")
 def admin(console: SecureConsole) -> Mapping[str, str]:
     return dict(console.cluster.admin_access().credentials().grpc_metadata())
-
-
-@pytest.fixture(autouse=True)
-def all_nodes_run(console: SecureConsole) -> None:
-    """Start the nodes that a test has ended: a pytest worker may take over earlier tests after later ones."""
-    run_in_thread(console.cluster.up())
 
 
 def until(console: SecureConsole, login: Mapping[str, str], path: str, holds: Callable[[Any], object]) -> Any:

@@ -12,7 +12,6 @@ from ottla.client.json_records import decode
 from ottla.sync import Admin, Producer
 from tests.integration.conftest import running
 from tests.integration.console.test_messages import button, create_topic, rows
-from tests.integration.console.threads import run_in_thread
 from tests.needs import only_with
 from tests.ottla.payloads.registry_server import registry
 
@@ -33,11 +32,6 @@ def cluster(tmp_path_factory):
             "console.schema.registry.url": server.url,
         }
         yield from running(tmp_path_factory.mktemp("records"), settings)
-
-
-@pytest.fixture(autouse=True)
-def all_nodes_run(cluster):
-    run_in_thread(cluster.up())
 
 
 def send(cluster, topic, values, **options):

@@ -26,7 +26,6 @@ from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc
 from tests.integration.console.message_data import stream_events, worker_ids
 from tests.integration.console.secure_console import SecureConsole, running_secure_console
-from tests.integration.console.threads import run_in_thread
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
@@ -56,12 +55,6 @@ def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureConsole]
         made.add_user("anna")
         made.add_user("nobody")
         yield made
-
-
-@pytest.fixture(autouse=True)
-def all_nodes_run(console: SecureConsole) -> None:
-    """Start the nodes that a test has ended: a pytest worker may take over earlier tests after later ones."""
-    run_in_thread(console.cluster.up())
 
 
 def values_for(console: SecureConsole, cookie: dict[str, str]) -> list[str]:
