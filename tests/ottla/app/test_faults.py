@@ -72,7 +72,7 @@ DEAD_LETTERS = 10_000
 @pytest.mark.level("nightly")
 @pytest.mark.ottla(settings=LONG_LEASE)
 def test_dead_letters_return_once_although_their_redrive_is_killed(ottla_cluster: Cluster) -> None:
-    """After an outage a worker may repeat records, which would look like a second redrive. So there must be none."""
+    """The long lease prevents outages, after which a worker may repeat records as a second redrive would."""
     topic, group, fixed = ottla_cluster.topic(partitions=3), ottla_cluster.group(), False
     handled: Counter[bytes | None] = Counter()
     app = App(group, bootstrap=ottla_cluster.grpc)
