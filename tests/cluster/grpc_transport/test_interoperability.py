@@ -8,6 +8,7 @@ from contextvars import ContextVar
 
 import grpc
 import grpc.aio
+import psutil
 import pytest
 import uvloop
 from grpc import StatusCode
@@ -148,6 +149,13 @@ def test_an_unknown_method_and_a_bug_fail_only_their_calls(run):
     run(check())
 
 
+def disconnect_from(port):
+    """Close the connection as a killed client does. A closing channel would cancel its calls, or wait for them."""
+    (found,) = (each for each in psutil.Process().net_connections() if each.raddr and each.raddr.port == port)
+    with socket.fromfd(found.fd, found.family, found.type) as connection:
+        connection.shutdown(socket.SHUT_RDWR)
+
+
 @pytest.mark.parametrize("cause", ["cancel after begin", "cancel after a response", "disconnect"])
 def test_a_handler_is_cancelled_when_its_caller_leaves(run, cause):
     async def check():
@@ -158,7 +166,7 @@ def test_a_handler_is_cancelled_when_its_caller_leaves(run, cause):
                 assert await call.read() == RESPONSES[0]
             await until(lambda: service.started)
             if cause == "disconnect":
-                await channel.close()
+                disconnect_from(running.port)
             else:
                 call.cancel()
             await until(lambda: service.cancelled)
