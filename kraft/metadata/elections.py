@@ -5,7 +5,7 @@ from uuid import UUID
 
 from msgspec import structs
 
-from ottla.kraft.metadata.degradation import needed_replicas
+from ottla.kraft.metadata.degradation import SLOW_BROKER, Reason, needed_replicas
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import (
@@ -108,9 +108,14 @@ def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResu
 
 
 def replace_degraded_leaders(draft: Draft, request: MoveLeadersOff) -> ControllerResult:
-    """Replace the leaders that are degraded or reach too few replicas. Without a healthy successor, a leader stays."""
+    """Replace the leaders that are degraded or reach too few replicas.
+
+    A degraded leader stays unless a successor is healthy. One that reaches too few replicas commits nothing, so even a
+    slow successor is better: the healthy replicas can catch up with it.
+    """
     health = draft.health.present()
     affected, degraded = health.affected(), health.brokers()
+    unable = health.brokers(frozenset(Reason) - SLOW_BROKER)
     unreachable = {node_id: health.unreachable_from(node_id) for node_id in affected}
     moved = 0
     for topic_id, number, partition in draft.partitions():
@@ -126,8 +131,9 @@ def replace_degraded_leaders(draft: Draft, request: MoveLeadersOff) -> Controlle
             continue
         # An eligible leader replica that the leader reaches is about to join the ISR.
         complete = partition.isr if partition.leader in connected else (*partition.isr, *partition.elr)
-        successors = [replica for replica in connected if replica in complete and replica not in degraded]
-        successors.sort(key=lambda replica: (replica not in partition.isr, replica in facts.degraded))
+        excluded = degraded if partition.leader in connected else unable
+        successors = [replica for replica in connected if replica in complete and replica not in excluded]
+        successors.sort(key=lambda each: (each in degraded, each not in partition.isr, each in facts.degraded))
         moved += any(_hand_over(draft, topic_id, number, partition, successor) for successor in successors)
     return draft.result(LeadersRebalanced(moved=moved))
 

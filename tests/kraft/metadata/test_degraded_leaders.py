@@ -74,3 +74,24 @@ def test_an_eligible_replica_replaces_a_leader_that_reaches_too_few(has_restarte
     partition = lab.partition("t")
     assert (partition.leader, partition.isr, partition.elr) == ((1, (1,), (3,)) if has_restarted else (3, (3,), (1,)))
     assert not lab.image.unclean_elections
+
+
+@pytest.mark.parametrize("isr", [(1, 3), (1,)])
+@pytest.mark.parametrize(
+    ("reason", "leader"),
+    [(Reason.SLOW_DISK, 3), (Reason.SLOW_RESPONSES, 3), (Reason.DISK_FULL, 1), (Reason.NO_FILE_DESCRIPTORS, 1)],
+)
+def test_a_slow_replica_replaces_a_leader_that_reaches_too_few_until_a_healthy_one_has_caught_up(
+    isr: tuple[int, ...], reason: Reason, leader: int
+) -> None:
+    lab = Lab(3)
+    lab.create("t", (1, 3, 2), configs={"min.insync.replicas": "2"})
+    lab.propose_isr("t", (1, 3))
+    lab.propose_isr("t", isr)
+    health = Health(degradations=(*broken((1, 2), (1, 3)).degradations, Degradation(3, reason)))
+    move(lab, health)
+    assert lab.partition("t").leader == leader
+    assert move(lab, health) == 0
+    lab.propose_isr("t", (1, 2, 3))
+    move(lab, health)
+    assert lab.partition("t").leader == 2
